@@ -4,21 +4,20 @@ from __future__ import annotations
 
 import hashlib
 import os
-import signal
-import subprocess
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import cast
 
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.files import write_text
 from metisfl.host.platforms import usable_processors
-from metisfl.project.study import Study
+from metisfl.launcher.endings import last_lines
 from metisfl.launcher.interrupts import Interrupted, Interrupts
+from metisfl.launcher.parent import Launcher, end_child, python_module
+from metisfl.project.study import Study
 from metisfl.spec import Federation
 from metisfl.variables import LearnerVariable
 from metisfl_driver.local.definition import Definition
@@ -29,7 +28,6 @@ from metisfl_driver.local.frozen_code import FrozenCode, frozen_code
 from metisfl_driver.local.inputs.seed import with_seed
 from metisfl_driver.local.plan import HostSettings, learners_environment
 from metisfl_driver.local.results.outcome import FailedProcess, Outcome, result_lines
-from metisfl_simulation.children import Child, start
 from metisfl_simulation.messages import Ended, Note, SimulationRequest, Status
 from metisfl_simulation.population.clients import Clients
 from metisfl_simulation.population.file import Population, read_population
@@ -39,6 +37,8 @@ from metisfl_simulation.workers.processes import WorkerProcesses, gpus_of_worker
 
 STOP_SECONDS = 30.0
 """The time that the coordination process gets, after an interrupt, to finish a commit and to end its workers."""
+
+_EXIT_SECONDS = 2.0
 
 
 def scenario_of(
@@ -120,7 +120,8 @@ def launch(
             ray=ray,
             ray_users=ray_users,
         )
-        process, coordination = start("metisfl_simulation.coordination", environment, log, new_session=True)
+        launcher = stack.enter_context(Launcher(STOP_SECONDS))
+        process, coordination = launcher.connect(python_module("metisfl_simulation.coordination"), environment, log)
         try:
             coordination.send(_local_workers(request, workers, environment))
             coordination.send(request)
@@ -131,7 +132,7 @@ def launch(
             ended = _crashed(log)
         finally:
             coordination.close()
-            end_group(process)
+            end_child(process, _EXIT_SECONDS)
     return replace(ended, outcome=replace(ended.outcome, seconds=time.monotonic() - began))
 
 
@@ -227,9 +228,8 @@ def _interrupt(coordination: Connection, message: str) -> Ended:
 
 def _crashed(log: Path) -> Ended:
     """Return the result for a coordination process that has died, with the last lines of its `log`."""
-    lines = tuple(log.read_text(encoding="utf-8", errors="replace").splitlines()[-15:])
     message = "the controller's process has ended unexpectedly, for example for lack of memory"
-    failed = FailedProcess("controller", log, lines)
+    failed = FailedProcess("controller", log, tuple(last_lines(log, 15)))
     outcome = Outcome(
         complete=False,
         final=False,
@@ -240,12 +240,3 @@ def _crashed(log: Path) -> Ended:
         failed_process=failed,
     )
     return Ended(outcome)
-
-
-def end_group(process: Child) -> None:
-    """End a process and its process group, such as the coordination process and the local workers."""
-    with suppress(subprocess.TimeoutExpired):
-        process.wait(2.0)
-    with suppress(ProcessLookupError, PermissionError):
-        os.killpg(cast(int, process.pid), signal.SIGKILL)
-    process.wait()

@@ -211,7 +211,7 @@ def _run_module(argv: Sequence[str], environment: Mapping[str, str]) -> NoReturn
     sys.argv, status = list(map(str, argv[3:])), 1
     sys.modules.pop(f"{argv[3]}.__main__", None)
     try:
-        if argv[3] == "metisfl.launcher.fork_server":
+        if argv[3] == "metisfl.launcher.fork_server" and "metisfl_learner.__main__" in argv[4]:
             _import_frameworks(environment["METISFL_ENTRYPOINT"])
         if argv[3] == "metisfl_controller" and DEADLINES_VARIABLE in environment:
             Deadlines(Path(environment[DEADLINES_VARIABLE])).install()

@@ -51,6 +51,13 @@ spec:
 """
 
 
+def descendants(pid: int) -> list[int]:
+    """The processes that a process has started, and theirs."""
+    lists = Path(f"/proc/{pid}/task").glob("*/children")
+    children = [int(child) for listed in lists for child in listed.read_text().split()]
+    return children + [each for child in children for each in descendants(child)]
+
+
 def alive(pid: int) -> bool:
     """Whether a process runs; one that ended and was not collected does not."""
     try:

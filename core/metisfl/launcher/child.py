@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import atexit
 import gc
+import io
 import os
+import signal
 import socket
 import sys
 import threading
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from multiprocessing.connection import Connection
 from typing import NoReturn
 
 from metisfl.host.garbage import may_have_open_file
+from metisfl.launcher.interrupts import Interrupted
 
 fork_server: socket.socket | None = None
 """The socket of the server from which this process was forked. Its own children can be forked from there too."""
@@ -30,6 +34,34 @@ def connection_to_parent() -> Connection:
     return connection
 
 
+@contextmanager
+def until_stopped(connection: Connection | None = None) -> Iterator[None]:
+    """End the block quietly on SIGTERM, or when the connection to the parent ends.
+
+    Both often happen together, so SIGTERM is ignored afterwards, while this process cleans up and completes its files.
+    The block may catch the signal's exception. SIGTERM therefore ends the `connection`, so that the parent never takes
+    that exception for an error of the user's code.
+    """
+
+    def stop(*_: object) -> None:
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        if connection is not None and not connection.closed:
+            with suppress(OSError), socket.socket(fileno=os.dup(connection.fileno())) as same:
+                same.shutdown(socket.SHUT_RDWR)
+        if may_have_open_file():
+            _flush_files()
+        raise Interrupted("SIGTERM")
+
+    # A pool of the user's code ends its workers with SIGTERM.
+    os.register_at_fork(after_in_child=lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
+    with suppress(EOFError, ConnectionError, Interrupted):
+        signal.signal(signal.SIGTERM, stop)
+        try:
+            yield
+        finally:
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)
+
+
 def end(status: int = 0) -> NoReturn:
     """Wait for threads, run the exit functions, and exit.
 
@@ -37,7 +69,7 @@ def end(status: int = 0) -> NoReturn:
     until its object is freed.
     """
     if may_have_open_file():
-        gc.unfreeze()
+        _flush_files()
         sys.exit(status)
     threading._shutdown()  # type: ignore[attr-defined]
     atexit._run_exitfuncs()
@@ -45,3 +77,12 @@ def end(status: int = 0) -> NoReturn:
         with suppress(OSError, ValueError):
             stream.flush()
     os._exit(status)
+
+
+def _flush_files() -> None:
+    """Write the buffers of all files. In a cycle of references, Python may close a file before its buffer."""
+    gc.unfreeze()
+    for each in gc.get_objects():
+        if type(each) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
+            with suppress(OSError, ValueError, RuntimeError):  # It is closed, or a signal has interrupted a write.
+                each.flush()

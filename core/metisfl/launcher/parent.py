@@ -77,11 +77,6 @@ class Launcher:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    @property
-    def can_fork(self) -> bool:
-        """Whether there is a fork server: that of `preload`, or the one from which this process was forked."""
-        return self._fork_server is not None
-
     def preload(
         self,
         modules: Sequence[str],
@@ -121,7 +116,8 @@ class Launcher:
         fork: bool = False,
         stdin: int | None = None,
     ) -> Child:
-        """Start a child. With `fork`, which needs a command of `python_module`, it comes from the server if it can."""
+        """Start a child. With `fork`, which needs a command of `python_module`, it comes from a server if there is one:
+        that of `preload`, or else the one from which this process was forked."""
         with ExitStack() as files:
             output = files.enter_context(log.open("ab")) if isinstance(log, Path) else log
             if stdin is None:
@@ -138,15 +134,13 @@ class Launcher:
         self._children = [*self._running(), started]
         return started
 
-    def connect(
-        self, command: Sequence[str], environment: Mapping[str, str], log: Log, *, fork: bool = False
-    ) -> tuple[Child, Connection]:
-        """Start a child that calls `connection_to_parent`, and return it with the other end of that connection."""
+    def connect(self, command: Sequence[str], environment: Mapping[str, str], log: Log) -> tuple[Child, Connection]:
+        """Fork or start a child that calls `connection_to_parent`. Returns it and the other end of that connection."""
         own_end, child_end = socket.socketpair()
         with own_end, child_end:
             for each in (own_end, child_end):
                 os.set_blocking(each.fileno(), True)  # The sockets of gevent do not block.
-            started = self.start(command, environment, log, fork=fork, stdin=child_end.fileno())
+            started = self.start(command, environment, log, fork=True, stdin=child_end.fileno())
             return started, Connection(own_end.detach())
 
     def stop(self, grace_seconds: float, impatient: Callable[[], bool] = lambda: False) -> None:

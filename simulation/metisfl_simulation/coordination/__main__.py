@@ -5,19 +5,23 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 from contextlib import suppress
 
 import uvloop
 
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.host.garbage import skip_collections_at_exit
+from metisfl.launcher.child import connection_to_parent
+from metisfl.launcher.parent import Launcher
 from metisfl.logs import configure
 from metisfl.variables import ControllerVariable
 from metisfl_controller import kernel_cache
 from metisfl_controller.libraries import configure_libraries
 from metisfl_controller.open_files import raise_limit
-from metisfl_simulation.children import connection_to_parent
 from metisfl_simulation.workers.processes import WorkerProcesses
+
+_WORKERS_EXIT_SECONDS = 5.0
 
 
 def main() -> None:
@@ -27,18 +31,20 @@ def main() -> None:
     gc.disable()
     keep_chunk_memory(one_arena=True)
     raise_limit()
-    with connection_to_parent() as user:
+    with connection_to_parent() as user, Launcher() as launcher:
         # Workers import the user's framework while this process imports the controller.
         workers: list[WorkerProcesses] = user.recv()
         for worker in workers:
-            worker.start_first()
+            worker.start_first(launcher)
 
         configure_libraries(os.environ)
         kernel_cache.prepare(os.environ)
         # Imported after the variables for Numba have been set.
         from metisfl_simulation.coordination.assembly import Coordination
 
-        ended = uvloop.run(Coordination(user.recv(), user, environment, workers).run())
+        ended = uvloop.run(Coordination(user.recv(), user, environment, launcher, workers).run())
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # It would cut short the workers' exit.
+        launcher.stop(_WORKERS_EXIT_SECONDS)
         with suppress(OSError):
             user.send(ended)
     skip_collections_at_exit()

@@ -6,11 +6,12 @@ import asyncio
 import gc
 import math
 import os
+import signal
 import time
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, nullcontext, suppress
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from multiprocessing.connection import Connection
 
 from metisfl.archive.manifest import FROZEN_FILE, HISTORY
@@ -22,6 +23,7 @@ from metisfl.federation.sources import Sources
 from metisfl.federation.terms import is_plain_mean, transport_of
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.library_defaults import LIBRARY_DEFAULTS
+from metisfl.launcher.parent import Launcher
 from metisfl.logs import logger
 from metisfl.text import plural
 from metisfl.time_limits import HANG_SECONDS
@@ -43,7 +45,6 @@ from metisfl_driver.local.plan import THREAD_VARIABLES
 from metisfl_driver.local.results.outcome import Outcome
 from metisfl_driver.local.run import Failure
 from metisfl_learner.layout_flags import LayoutFlags
-from metisfl_simulation.children import when_readable
 from metisfl_simulation.coordination.clock import SimulatedClock
 from metisfl_simulation.coordination.learners import Learners, RealLearners, StandIns
 from metisfl_simulation.coordination.results import write_results
@@ -54,7 +55,7 @@ from metisfl_simulation.coordination.tasks import Traffic
 from metisfl_simulation.errors import LearnerEndedError, SimulationError
 from metisfl_simulation.messages import Ended, Note, SimulationRequest, Status
 from metisfl_simulation.workers import jobs
-from metisfl_simulation.workers.local import LocalWorker
+from metisfl_simulation.workers.local import LocalWorker, when_readable
 from metisfl_simulation.workers.pool import Worker, Workers
 from metisfl_simulation.workers.processes import WorkerProcesses, gpus_of_workers, worker_environment
 
@@ -84,6 +85,7 @@ class Coordination:
         request: SimulationRequest,
         user: Connection,
         environment: dict[str, str],
+        launcher: Launcher,
         processes: Sequence[WorkerProcesses],
     ) -> None:
         if began_with_earlier_defaults(request.folder.root / HISTORY):
@@ -93,6 +95,7 @@ class Coordination:
         self._scenario = request.scenario
         self._user = user
         self._environment = environment
+        self._launcher = launcher
         self._processes = processes
         self._began = time.monotonic()
         self._tally = Tally(request.folder, len(request.scenario.clients))
@@ -107,11 +110,13 @@ class Coordination:
         loop = asyncio.get_running_loop()
         simulating = asyncio.create_task(self._simulate())
 
+        @cache  # A second cancellation would interrupt the cleanup.
         def interrupt() -> None:
             loop.remove_reader(self._user.fileno())
             simulating.cancel()
 
         when_readable(self._user, interrupt)
+        loop.add_signal_handler(signal.SIGTERM, interrupt)
         while not simulating.done():
             self._report_progress()
             await asyncio.wait({simulating}, timeout=STATUS_SECONDS)
@@ -121,7 +126,7 @@ class Coordination:
                 ended = simulating.result()
             return replace(ended, outcome=replace(ended.outcome, shown_warnings=self._warnings.shown))
         except asyncio.CancelledError:
-            return self._unfinished_result("Interrupted", "", interrupted=True)
+            return self._unfinished_result("Interrupted", "stopped by SIGTERM", interrupted=True)
         except (DiskError, DiskFailedError) as error:
             return DiskError(str(error))
         except (SimulationError, ExtensionError, StateError) as error:
@@ -225,8 +230,9 @@ class Coordination:
             variables = {name: self._environment[name] for name in (*THREAD_VARIABLES, *LIBRARY_DEFAULTS)}
             return ray_workers(request.ray, setup, request.import_paths, variables, request.ray_users)
 
-        leader = LocalWorker(setup, self._processes[0])
-        return nullcontext([leader, *(LocalWorker(setup, processes, leader) for processes in self._processes[1:])])
+        leader = LocalWorker(setup, self._launcher, self._processes[0])
+        others = [LocalWorker(setup, self._launcher, processes, leader) for processes in self._processes[1:]]
+        return nullcontext([leader, *others])
 
     def _worker_for_evaluators(self, setup: jobs.Setup) -> Worker:
         """Return a worker on this machine that runs no clients."""
@@ -234,7 +240,7 @@ class Coordination:
         environment = worker_environment(self._environment, gpus_of_workers(spec, self._environment), 0)
         log = self._request.folder.logs / "worker-evaluators.log"
         module = spec.learner.entrypoint.partition(":")[0]
-        return LocalWorker(setup, WorkerProcesses(environment, log, module, leads=False))
+        return LocalWorker(setup, self._launcher, WorkerProcesses(environment, log, module, leads=False))
 
     async def _start_conductor(self, stack: AsyncExitStack) -> Conductor:
         conductor = await self._create_conductor()

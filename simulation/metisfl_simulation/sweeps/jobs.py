@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-import signal
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -92,7 +92,7 @@ class Train:
 
 
 class _Relay(SimulationProgress):
-    """Sends the progress of a simulation or a run to the sweep. If that has been killed, it interrupts the run."""
+    """Sends the progress of a simulation or a run to the sweep."""
 
     def __init__(self, user: Connection) -> None:
         self._user = user
@@ -110,7 +110,5 @@ class _Relay(SimulationProgress):
     show_address = close = open
 
     def _send(self, message: Status | Note) -> None:
-        try:
+        with suppress(OSError):  # If the sweep is gone, the run is being interrupted.
             self._user.send(message)
-        except OSError:
-            signal.raise_signal(signal.SIGTERM)

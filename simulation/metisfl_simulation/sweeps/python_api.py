@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import sys
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
@@ -22,6 +21,7 @@ from metisfl.host.gpus import visible_gpus
 from metisfl.host.locks import try_lock
 from metisfl.host.platforms import usable_processors
 from metisfl.launcher.interrupts import Interrupted, Interrupts
+from metisfl.launcher.parent import Launcher
 from metisfl.spec import FederationSpec
 from metisfl.text import plural
 from metisfl.time_limits import HANG_SECONDS
@@ -40,7 +40,7 @@ from metisfl_simulation.population.file import Population, population_of
 from metisfl_simulation.sweeps.folder import OUTDATED, Manifest, data_folders, digest_of, folder_digest, set_aside
 from metisfl_simulation.sweeps.jobs import Check, Done, Train
 from metisfl_simulation.sweeps.plan import Overrides, Run, plan_runs, read_methods, with_seed
-from metisfl_simulation.sweeps.running import Server, serving, train_all
+from metisfl_simulation.sweeps.running import JOB_STOP_SECONDS, JobProcesses, train_all
 
 _TABLES = [f"table{suffix}" for suffix in TABLE_FORMATS]
 _FIGURE = "curves.svg"
@@ -152,7 +152,7 @@ class _Sweep:
         complete = {run.name for run in existing if not run.failure or run.name in diverged} - outdated
         pending = [run for run in self._runs if run.name not in complete]
         self._announce(pending, len(outdated))
-        server = self._checked_server(pending) if pending else None
+        processes = self._checked_processes(pending) if pending else None
 
         for name in outdated | failed:
             set_aside(self._root, name)
@@ -161,9 +161,9 @@ class _Sweep:
         manifest.digests |= digests
         manifest.data_folders |= folders
         manifest.save(self._root)
-        if server is not None:
+        if processes is not None:
             try:
-                self._train(server, pending, at_once, ray)
+                self._train(processes, pending, at_once, ray)
             finally:
                 # Learners may have written to these folders, for example by downloading their data.
                 manifest.data_folders |= self._data_folders()
@@ -182,8 +182,8 @@ class _Sweep:
         if epsilon := sum(float(budget.epsilon) for budget in budgets if budget):
             say(f"the ε of private runs on the same data adds up, here to as much as {epsilon:g}")
 
-    def _checked_server(self, runs: Sequence[Run]) -> Server:
-        """Start the server, and let it import the classes of all runs. Raises InputError."""
+    def _checked_processes(self, runs: Sequence[Run]) -> JobProcesses:
+        """Import the classes of all runs in child processes, and return what starts further ones. Raises InputError."""
         code = self._stack.enter_context(frozen_code(self._studies[runs[0].name], notify=lambda _: None))
         by_learner: dict[str, dict[str, FederationSpec]] = defaultdict(dict)
         for run in runs:
@@ -191,20 +191,25 @@ class _Sweep:
             by_learner[spec.learner.entrypoint.partition(":")[0]][", ".join(run.labels.values())] = spec
 
         environment = environment_of(runs[0].definition.federation, code)
-        # Libraries of macOS and of GPUs do not survive a fork.
-        preloads = len(by_learner) == 1 and sys.platform == "linux" and not visible_gpus(os.environ)
-        modules = list(by_learner) if preloads else []
-        server = self._stack.enter_context(serving(environment, modules, self._root / "sweep.log", self._lock))
+        launcher = self._stack.enter_context(Launcher(JOB_STOP_SECONDS))
+        # A fork has one thread for linear algebra, and results can depend on that number.
+        if environment["OPENBLAS_NUM_THREADS"] == "1":
+            # Libraries of GPUs do not survive a fork.
+            shares_libraries = len(by_learner) == 1 and not visible_gpus(os.environ)
+            modules = ["preloaded", "jobs"] if shares_libraries else ["jobs"]
+            launcher.preload([f"{__package__}.{name}" for name in modules], environment, user_folders=())
+        processes = JobProcesses(launcher, environment, self._root / "sweep.log", self._lock)
+        self._stack.callback(processes.close)
         for module, specs in by_learner.items():
-            server.start(module, Check(specs))
-            for _, message in server.receive(HANG_SECONDS):
+            processes.start(module, Check(specs))
+            for _, message in processes.receive(HANG_SECONDS):
                 if isinstance(message, Done) and message.problem:
                     raise InputError(message.problem)
-            if server.running:
+            if processes.running:
                 raise InputError(f"importing {module} has not ended within {HANG_SECONDS:g} s")
-        return server
+        return processes
 
-    def _train(self, server: Server, runs: Sequence[Run], at_once: int | None, ray: str | None) -> None:
+    def _train(self, processes: JobProcesses, runs: Sequence[Run], at_once: int | None, ray: str | None) -> None:
         # A real run uses all processors, and a simulation all GPUs.
         uses_machine = visible_gpus(os.environ) or any(run.obstacle for run in runs)
         at_once = min(len(runs), max(1, at_once or (1 if uses_machine else usable_processors())))
@@ -217,10 +222,10 @@ class _Sweep:
                 shutil.rmtree(folder.root, ignore_errors=True)  # It has nothing to resume.
             jobs[run.name] = Train(run, folder, self._population, dict(os.environ), self._studies[run.name], workers)
 
-        for name, problem in train_all(server, list(jobs.values()), at_once, self._console, quiet=self._quiet):
+        for name, problem in train_all(processes, list(jobs.values()), at_once, self._console, quiet=self._quiet):
             edited = jobs[name].study.edited_settings()
             if edited or self._digest(jobs[name].run) != self._manifest.digests[name]:
-                for unsure in (name, *(running for running, _ in server.running.values())):
+                for unsure in (name, *processes.running.values()):
                     del self._manifest.digests[unsure]  # It may have read either version.
                 self._manifest.save(self._root)
                 raise InputError(

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import re
-import signal
 import time
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from datetime import timedelta
-from multiprocessing import Pipe
 from multiprocessing.connection import Connection, wait
 from multiprocessing.reduction import send_handle
 from pathlib import Path
@@ -21,39 +18,38 @@ from rich.progress import BarColumn, Progress, TextColumn
 
 from metisfl.display.formatting import duration
 from metisfl.host.disks import DiskError
-from metisfl.time_limits import HANG_SECONDS
-from metisfl_simulation.children import spawn
-from metisfl_simulation.launch import STOP_SECONDS, end_group
+from metisfl.launcher.parent import Launcher, python_module
+from metisfl_simulation.launch import STOP_SECONDS
 from metisfl_simulation.messages import Note, Status
 from metisfl_simulation.sweeps.jobs import Check, Done, Train
 
+JOB_STOP_SECONDS = 2 * STOP_SECONDS
 _LINE_SECONDS = 5.0
 
 
-class Server:
-    """The connection to a sweep's server, and those to the processes of its jobs."""
+class JobProcesses:
+    """The processes of a sweep's jobs. Each has the `environment`, and keeps the descriptor `lock` open."""
 
-    def __init__(self, connection: Connection, log: Path) -> None:
-        self._connection = connection
+    def __init__(self, launcher: Launcher, environment: Mapping[str, str], log: Path, lock: int) -> None:
+        self._launcher = launcher
+        self._environment = environment
         self._log = log
-        self.running: dict[Connection, tuple[str, int]] = {}
-        """The name and the process id of each job."""
+        self._lock = lock
+        self.running: dict[Connection, str] = {}
+        """The name of each job."""
 
     def start(self, name: str, job: Check | Train) -> None:
         """Start a job. Raises OSError."""
-        own_end, job_end = Pipe()
-        with suppress(EOFError, ConnectionError):
-            with job_end:
-                send_handle(self._connection, job_end.fileno(), 0)
-            if own_end.poll(HANG_SECONDS):
-                self.running[own_end] = name, own_end.recv()
-                return own_end.send(job)
-        raise OSError(f"its processes cannot be started; see {self._log}")
+        process, connection = self._launcher.connect(python_module(__package__), self._environment, self._log)
+        self.running[connection] = name
+        with suppress(ConnectionError):  # `receive` reports that the process has ended.
+            send_handle(connection, self._lock, process.pid)
+            connection.send(job)
 
     def receive(self, seconds: float) -> Iterator[tuple[str, Status | Note | Done]]:
         """Wait up to `seconds` for messages, and yield each with the name of its job."""
         for connection in cast("list[Connection]", wait(list(self.running), seconds)):
-            name, _ = self.running[connection]
+            name = self.running[connection]
             try:
                 message = connection.recv()
             except (EOFError, OSError):
@@ -63,30 +59,15 @@ class Server:
                 connection.close()
             yield name, message
 
-
-@contextmanager
-def serving(environment: Mapping[str, str], modules: Sequence[str], log: Path, lock: int) -> Iterator[Server]:
-    """Provide a server that preloads the libraries of `modules`. At the end, interrupt its jobs and wait for them."""
-    process, connection = spawn("metisfl_simulation.sweeps", environment, log, arguments=modules, new_session=True)
-    server = Server(connection, log)
-    try:
-        send_handle(connection, lock, 0)
-        yield server
-    finally:
-        for _, pid in server.running.values():
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGTERM)
-        deadline = time.monotonic() + 2 * STOP_SECONDS
-        with suppress(Exception):  # The interrupt may have come in the middle of a message.
-            while server.running and time.monotonic() < deadline:
-                list(server.receive(1.0))
-        for each in (connection, *server.running):
-            each.close()
-        end_group(process)
+    def close(self) -> None:
+        """Interrupt the jobs, and wait for them."""
+        for connection in self.running:
+            connection.close()
+        self._launcher.stop(JOB_STOP_SECONDS)
 
 
 def train_all(
-    server: Server, jobs: Sequence[Train], at_once: int, console: Console, *, quiet: bool
+    processes: JobProcesses, jobs: Sequence[Train], at_once: int, console: Console, *, quiet: bool
 ) -> Iterator[tuple[str, str]]:
     """Do the jobs, and yield the name of each run that has ended, with its problem if it has failed.
 
@@ -101,12 +82,12 @@ def train_all(
     has_bar = console.is_terminal and not console.is_dumb_terminal and not quiet
     with Progress(*columns, console=console, transient=True, disable=not has_bar) as bar:
         task = bar.add_task("starting", total=len(jobs))
-        while waiting or server.running:
+        while waiting or processes.running:
             # The first run begins alone, because its code may download the data.
-            while waiting and len(server.running) < (at_once if any(fractions.values()) else 1):
+            while waiting and len(processes.running) < (at_once if any(fractions.values()) else 1):
                 job = waiting.popleft()
-                server.start(job.run.name, job)
-            for name, message in server.receive(1.0):
+                processes.start(job.run.name, job)
+            for name, message in processes.receive(1.0):
                 match message:
                     case Status():
                         fractions[name] = message.rounds / rounds[name]
@@ -120,7 +101,7 @@ def train_all(
                         yield name, problem
 
             done = sum(fractions.values())
-            line = f"{len(jobs) - len(waiting) - len(server.running)} of {len(jobs)} runs have ended"
+            line = f"{len(jobs) - len(waiting) - len(processes.running)} of {len(jobs)} runs have ended"
             if done:
                 seconds_left = (time.monotonic() - began) * (len(jobs) - done) / done
                 line += f", about {duration(timedelta(seconds=seconds_left))} left"

@@ -7,17 +7,20 @@ import importlib
 import os
 import sys
 from contextlib import suppress
+from multiprocessing.connection import Connection
 
 from metisfl import logs
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.host.garbage import rare_collections
+from metisfl.launcher import child
+from metisfl.launcher.parent import python_module
 from metisfl.variables import LearnerVariable
-from metisfl_simulation.children import connection_to_parent, restart_without_arguments
 from metisfl_simulation.workers.libraries import import_libraries_of
 from metisfl_simulation.workers.processes import WHOLE_MODULE, WORKER_MODULE
 
 
 def main() -> None:
+    connection = child.connection_to_parent()
     logs.configure("text", os.environ.get(LearnerVariable.LOG_LEVEL, "WARNING").upper())
     keep_chunk_memory(one_arena=False)
     with suppress(OSError):
@@ -29,12 +32,12 @@ def main() -> None:
         from metisfl_simulation.workers.runner import Runner
         from metisfl_simulation.workers.shared_memory import SharingConnection
 
-        if sys.argv[2:]:
-            _import_early(*sys.argv[2:])
+        if sys.argv[1:]:
+            _import_early(connection, *sys.argv[1:])
         # The objects of modules would otherwise be visited by every full collection.
         gc.freeze()
 
-    with connection_to_parent() as connection, suppress(EOFError, BrokenPipeError):
+    with connection, child.until_stopped(connection):
         coordination = SharingConnection(connection)
         setup, scratch = coordination.receive()
         runner = Runner(setup, scratch, coordination.allocate)
@@ -47,7 +50,7 @@ def main() -> None:
             coordination.send(runner.run(*coordination.receive()))
 
 
-def _import_early(extent: str, module: str) -> None:
+def _import_early(connection: Connection, extent: str, module: str) -> None:
     """Import the user's module, or only its libraries. After an error, replace this process by one that does not."""
     environment = dict(os.environ)
     try:
@@ -57,8 +60,10 @@ def _import_early(extent: str, module: str) -> None:
             import_libraries_of(module)
     except BaseException:  # noqa: BLE001 - the first job meets the error again, and reports it
         # In this process, a second import could fail because of what the first has left, and hide the cause.
-        restart_without_arguments(WORKER_MODULE, environment)
+        os.dup2(connection.fileno(), 0)
+        os.execve(sys.executable, python_module(WORKER_MODULE), environment)
 
 
 if __name__ == "__main__":
     main()
+    child.end()

@@ -3,15 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+import os
+from collections.abc import Callable
+from multiprocessing.connection import Connection
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from metisfl_simulation.children import Child, when_readable
+from metisfl.launcher.parent import Child, Launcher, end_child
 from metisfl_simulation.workers.jobs import Answer, Job, Setup, Version
 from metisfl_simulation.workers.pool import WorkerLostError
 from metisfl_simulation.workers.processes import WorkerProcesses
 from metisfl_simulation.workers.shared_memory import SharingConnection
+
+_EXIT_SECONDS = 1.0
+
+
+def when_readable(connection: Connection, callback: Callable[[], None]) -> None:
+    """Call `callback` whenever the connection has data, like `add_reader` of the running loop.
+
+    uvloop makes the socket non-blocking, which is undone here: a Connection would fail with large messages.
+    """
+    asyncio.get_running_loop().add_reader(connection.fileno(), callback)
+    os.set_blocking(connection.fileno(), True)
 
 
 class LocalWorker:
@@ -23,16 +37,19 @@ class LocalWorker:
 
     is_queued = False
 
-    def __init__(self, setup: Setup, processes: WorkerProcesses, leader: LocalWorker | None = None) -> None:
+    def __init__(
+        self, setup: Setup, launcher: Launcher, processes: WorkerProcesses, leader: LocalWorker | None = None
+    ) -> None:
         self._leader = leader
         self._has_started = asyncio.Event()
         self._setup = setup
+        self._launcher = launcher
         self._processes = processes
         self._running: tuple[Child, SharingConnection, TemporaryDirectory[str]] | None = None
 
     async def start(self) -> None:
         scratch = TemporaryDirectory(prefix="metisfl-worker-", ignore_cleanup_errors=True)
-        process, connection = self._processes.next()
+        process, connection = self._processes.next(self._launcher)
         self._running = process, SharingConnection(connection), scratch
         await self._exchange((self._setup, Path(scratch.name)))
         self._has_started.set()
@@ -47,8 +64,7 @@ class LocalWorker:
         if self._running is not None:
             process, messages, scratch = self._running
             self._running = None
-            process.kill()
-            process.wait()
+            process.terminate()  # It completes its files. The launcher waits for that at the end.
             messages.connection.close()
             scratch.cleanup()
 
@@ -64,7 +80,7 @@ class LocalWorker:
             await readable.wait()
             return messages.receive()
         except (EOFError, OSError) as error:
-            process.kill()
-            raise WorkerLostError(f"its exit status is {process.wait()}; see {self._processes.log}") from error
+            status = end_child(process, _EXIT_SECONDS)
+            raise WorkerLostError(f"its exit status is {status}; see {self._processes.log}") from error
         finally:
             loop.remove_reader(messages.connection.fileno())

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from metisfl.host.gpus import VISIBLE_GPUS, visible_gpus
-from metisfl_simulation.children import Child, spawn, start
+from metisfl.launcher.parent import Child, Launcher, python_module
 
 if TYPE_CHECKING:
     from metisfl.spec import FederationSpec
@@ -45,11 +45,11 @@ class WorkerProcesses:
         self._early_import = (WHOLE_MODULE if leads else ITS_LIBRARIES, module)
         self._waiting: tuple[Child, Connection] | None = None
 
-    def start_first(self) -> None:
-        self._waiting = start(WORKER_MODULE, self._environment, self.log, arguments=self._early_import)
+    def start_first(self, launcher: Launcher) -> None:
+        self._waiting = launcher.connect(python_module(WORKER_MODULE, *self._early_import), self._environment, self.log)
 
-    def next(self) -> tuple[Child, Connection]:
+    def next(self, launcher: Launcher) -> tuple[Child, Connection]:
         """Return the first process with the connection to it, and after that a new one for each call."""
-        started = self._waiting or spawn(WORKER_MODULE, self._environment, self.log)
+        started = self._waiting or launcher.connect(python_module(WORKER_MODULE), self._environment, self.log)
         self._waiting = None
         return started
