@@ -14,7 +14,7 @@ from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import IO, Self
+from typing import IO, Any, Self
 
 from metisfl.launcher import child, watchdog
 from metisfl.launcher.endings import last_line
@@ -97,7 +97,8 @@ class Launcher:
         own_end, server_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._fork_server = self._cleanup.enter_context(own_end)
         with server_end:
-            server = self._spawn(command, {**environment, **_WITHOUT_THREADS}, server_end.fileno(), output, None)
+            server = self.start(command, {**environment, **_WITHOUT_THREADS}, output, stdin=server_end.fileno())
+        self._children.remove(server)  # It outlasts `stop`, to report the exit of its forks.
         self._cleanup.callback(end_child, server)
 
         def give_up() -> None:
@@ -122,17 +123,23 @@ class Launcher:
             output = files.enter_context(log.open("ab")) if isinstance(log, Path) else log
             if stdin is None:
                 stdin = files.enter_context(Path(os.devnull).open("rb")).fileno()
-            started: Child | None = None
             if fork and self._fork_server is not None:
                 request = Request(command[3:], dict(environment), (directory or Path()).absolute(), self._watchdog.pid)
                 try:
-                    started = Fork(self._fork_server, request, stdin, output.fileno())
+                    forked = Fork(self._fork_server, request, stdin, output.fileno())
                 except OSError:
                     self._fork_server = None
                     self._give_up_server()
-            started = started or self._spawn(command, environment, stdin, output, directory)
-        self._children = [*self._running(), started]
-        return started
+                else:
+                    self._children = [*self._running(), forked]
+                    return forked
+            return self.popen(command, env=environment, cwd=directory, stdin=stdin, stdout=output, stderr=output)
+
+    def popen(self, command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
+        """Start a new program with the options of `subprocess.Popen`, for example with pipes."""
+        process = subprocess.Popen(command, process_group=self._watchdog.pid, **options)
+        self._children = [*self._running(), process]
+        return process
 
     def connect(self, command: Sequence[str], environment: Mapping[str, str], log: Log) -> tuple[Child, Connection]:
         """Fork or start a child that calls `connection_to_parent`. Returns it and the other end of that connection."""
@@ -161,14 +168,6 @@ class Launcher:
 
     def _running(self) -> list[Child]:
         return [each for each in self._children if each.poll() is None]
-
-    def _spawn(
-        self, command: Sequence[str], environment: Mapping[str, str], stdin: int, output: IO[bytes], cwd: Path | None
-    ) -> Child:
-        group = self._watchdog.pid
-        return subprocess.Popen(
-            command, env=dict(environment), cwd=cwd, stdin=stdin, stdout=output, stderr=output, process_group=group
-        )
 
     def _kill_group(self) -> None:
         with suppress(ProcessLookupError, PermissionError):

@@ -6,7 +6,6 @@ import json
 import logging
 import os
 import pickle
-import signal
 import sys
 import threading
 from contextlib import ExitStack, suppress
@@ -16,20 +15,13 @@ from tempfile import TemporaryFile
 from typing import IO
 
 from metisfl.host.library_defaults import set_library_defaults
+from metisfl.launcher.child import end, until_stopped
 from metisfl.user_code.entrypoints import explain
 from metisfl_driver.prediction import PredictionError
 from metisfl_driver.prediction.given_data import paths_of
 from metisfl_driver.prediction.messages import Load, Predict, encode_batch, receive, send, take_text
 from metisfl_driver.prediction.models import Model, load_model
 from metisfl_driver.prediction.reads import FileReads, absolute_path
-
-
-class _Terminated(BaseException):
-    """Raised for SIGTERM, so that the model removes its temporary folders."""
-
-
-def _terminate(*_: object) -> None:
-    raise _Terminated
 
 
 class _Answers(logging.Handler):
@@ -54,10 +46,10 @@ class _Answers(logging.Handler):
 
 
 def _serve(requests: IO[bytes], answers: _Answers) -> None:
-    """Answer requests. Raises EOFError or BrokenPipeError when the program is gone."""
+    """Answer requests until this process is stopped. Then the model removes its temporary folders."""
     model: Model
     reads: FileReads
-    with ExitStack() as loaded:
+    with ExitStack() as loaded, until_stopped():
         while True:
             message = receive(requests)
             try:
@@ -106,11 +98,8 @@ def main() -> None:
     os.dup2(output.fileno(), 1)
     logging.getLogger().addHandler(answers)
     logging.captureWarnings(True)
-    signal.signal(signal.SIGTERM, _terminate)
-    try:
-        _serve(requests, answers)
-    except (EOFError, BrokenPipeError, _Terminated):
-        os._exit(0)  # The program waits, and a framework takes a second to shut down.
+    _serve(requests, answers)
+    end()
 
 
 if __name__ == "__main__":

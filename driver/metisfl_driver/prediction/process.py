@@ -9,13 +9,14 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import IO, Any
+from typing import Any
 
 from metisfl.display.formatting import printable
+from metisfl.launcher.parent import Launcher, end_child, python_module
 from metisfl.sites.outcome import PYTHON_FILE
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.confined import confined_request, confinement_of, sandbox_request
@@ -78,22 +79,18 @@ class ModelProcess:
         environment = dict(os.environ)
         if launch.search_path:
             environment["PYTHONPATH"] = os.pathsep.join(launch.search_path)
-        self._printed = TemporaryFile("a+b", buffering=0)  # noqa: SIM115 - `stop` closes it
+        command = python_module(_CONFINED if launch.confinement else _CHILD, python=launch.python)
         try:
-            # In a session of its own, the child outlives a Ctrl-C that the program handles.
-            self._child = subprocess.Popen(
-                [launch.python or _own_python(), "-P", "-m", _CONFINED if launch.confinement else _CHILD],
-                bufsize=0,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=self._printed,
-                env=environment,
-                start_new_session=True,
-            )
+            with ExitStack() as stack:
+                self._printed = stack.enter_context(TemporaryFile("a+b", buffering=0))
+                launcher = stack.enter_context(Launcher(_STOP_SECONDS))
+                pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+                self._child = launcher.popen(command, env=environment, stderr=self._printed, **pipes)
+                stack.enter_context(self._child)
+                stack.callback(launcher.stop, _STOP_SECONDS)
+                self.stop = weakref.finalize(self, _close_unless_forked, stack.pop_all(), os.getpid())
         except OSError as error:
-            self._printed.close()
             raise PredictionError(f"the process for the model's code cannot be started: {error}") from error
-        self.stop = weakref.finalize(self, _stop, self._child, self._printed, os.getpid())
 
     @property
     def is_running(self) -> bool:
@@ -150,9 +147,8 @@ class ModelProcess:
         try:
             kind, content = json.loads(receive(self._child.stdout))
         except (EOFError, ValueError, TypeError):
-            with suppress(subprocess.TimeoutExpired):
-                self._child.wait(_STOP_SECONDS)
-            summary = f"the process that runs the model's code has ended with status {self._child.returncode}"
+            status = end_child(self._child, _STOP_SECONDS)
+            summary = f"the process that runs the model's code has ended with status {status}"
             last_lines = take_text(self._printed).splitlines()[-_SHOWN_LINES:]
             raise PredictionError(_printable_lines([summary, *last_lines])) from None
         return kind, content
@@ -201,22 +197,9 @@ def load_here(request: ModelRequest, launch: Launch) -> Load:
     return Load(request, Path.cwd(), dict(os.environ), libraries)
 
 
-def _own_python() -> Path:
-    # A server that embeds Python, such as uWSGI, names its own program as the executable.
-    is_python = Path(sys.executable).name.lower().startswith("python")
-    return Path(sys.executable) if is_python else Path(sys.exec_prefix, "bin", "python3")
-
-
-def _stop(child: subprocess.Popen[bytes], printed: IO[bytes], owner: int) -> None:
-    if os.getpid() != owner:  # A fork of the program leaves the child to its parent.
-        return
-    # The pipes are closed last. Their end would begin a cleanup, which the signal would then interrupt.
-    with child, printed:
-        child.terminate()
-        try:
-            child.wait(_STOP_SECONDS)
-        except subprocess.TimeoutExpired:
-            child.kill()
+def _close_unless_forked(stack: ExitStack, owner: int) -> None:
+    if os.getpid() == owner:  # A fork of the program leaves the child to its parent.
+        stack.close()
 
 
 def _printable_lines(lines: Sequence[str]) -> str:

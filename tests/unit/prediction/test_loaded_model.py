@@ -20,6 +20,7 @@ from fastapi.testclient import TestClient
 from torch import nn
 
 import metisfl
+from tests.support.local_runs import alive, descendants
 from tests.support.waiting import HANG_SECONDS, eventually
 from tests.unit.prediction.stored_runs import command, edit, inputs, network, own_run, project, table, train
 
@@ -226,6 +227,28 @@ def test_a_process_that_has_died_is_replaced_by_one_with_the_same_model():
         third = int(answer(model) / 2)
     with pytest.raises(ProcessLookupError):
         os.kill(third, 0)
+
+
+def test_a_file_that_the_code_leaves_open_is_complete(tmp_path):
+    written = tmp_path / "written.txt"
+    own_run(f"weight * vars(sys).setdefault('unclosed', open({str(written)!r}, 'w')).write('buffered')")
+    with metisfl.load("run") as model:
+        answer(model)
+    assert "buffered" in written.read_text()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the state of a process is read from /proc")
+def test_a_busy_model_does_not_outlive_a_killed_program(tmp_path):
+    marker = tmp_path / "blocked"
+    own_run(f"os.mkdir({str(marker)!r}) or os.read(os.pipe()[0], 1)")
+    with subprocess.Popen([sys.executable, "-c", "import metisfl; metisfl.predict('run', 'x.txt')"]) as program:
+        try:
+            eventually(marker.exists, "the model is busy", needs=[program])
+            started = descendants(program.pid)
+        finally:
+            program.kill()
+    assert started
+    eventually(lambda: not any(map(alive, started)), "all processes have ended")
 
 
 SERVER = """
