@@ -11,13 +11,14 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from io import BytesIO
 from multiprocessing.connection import Connection
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Any, Self
 
 from metisfl.launcher import child, watchdog
-from metisfl.launcher.endings import last_line
+from metisfl.launcher.endings import last_line, signal_name
 from metisfl.launcher.forks import Fork, Request
 
 Child = subprocess.Popen[bytes] | Fork
@@ -173,6 +174,25 @@ class Launcher:
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self._watchdog.pid, signal.SIGKILL)
         self._watchdog.communicate()
+
+
+def output_of(command: Sequence[str], given: bytes, seconds: float) -> bytes:
+    """Run a child with `given` as its input, and return its output.
+
+    Raises ChildProcessError if it takes over `seconds`, or fails. The message is then its last line of errors.
+    """
+    pipe = subprocess.PIPE
+    with Launcher() as launcher, launcher.popen(command, stdin=pipe, stdout=pipe, stderr=pipe) as process:
+        try:
+            output, errors = process.communicate(given, seconds)
+        except subprocess.TimeoutExpired:
+            raise ChildProcessError(f"its process has not ended within {seconds:g} s") from None
+        finally:
+            launcher.close()
+    if status := process.returncode:
+        ending = f"was killed by {signal_name(-status)}" if status < 0 else f"has ended with status {status}"
+        raise ChildProcessError(last_line(BytesIO(errors)) or f"its process {ending}")
+    return output
 
 
 def end_child(process: Child, seconds: float = 0) -> int | None:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import json
 import logging
-import subprocess
-import sys
 import threading
 from collections.abc import Mapping
 from typing import Any
 
+from metisfl.launcher.parent import output_of, python_module
 from metisfl.time_limits import HANG_SECONDS
 from metisfl_site.offers import OfferError
 
@@ -24,16 +23,12 @@ def read_in_child(module: str, question: Mapping[str, Any], failure: str) -> Any
 
     Raises OfferError, whose message begins with `failure`, if the process fails or stops advancing.
     """
-    command = [sys.executable, "-P", "-m", f"{__package__}.table_jobs", module, str(_IDLE_SECONDS)]
+    command = python_module(f"{__package__}.table_jobs", module, str(_IDLE_SECONDS))
     notice = threading.Timer(_SLOW_SECONDS, _log.warning, ["still reading the site's table"])
     notice.start()
     try:
-        answer = subprocess.run(
-            command, input=json.dumps(question), capture_output=True, text=True, timeout=HANG_SECONDS, check=True
-        )
-    except subprocess.SubprocessError as error:
-        last_error_line = str(getattr(error, "stderr", None) or error).strip().splitlines()[-1]
-        raise OfferError(f"{failure}: {last_error_line}") from error
+        return json.loads(output_of(command, json.dumps(question).encode(), HANG_SECONDS))
+    except ChildProcessError as error:
+        raise OfferError(f"{failure}: {error}") from error
     finally:
         notice.cancel()
-    return json.loads(answer.stdout)

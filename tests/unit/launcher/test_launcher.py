@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from metisfl.launcher.forks import Fork
-from metisfl.launcher.parent import Launcher, python_module
+from metisfl.launcher.parent import Launcher, output_of, python_module
 from metisfl_driver.local.plan import TABLE_MODULES
-from tests.support.local_runs import alive
+from tests.support.local_runs import alive, descendants
 from tests.support.waiting import HANG_SECONDS, eventually
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks such processes safely")
@@ -186,3 +186,32 @@ def test_no_descendant_outlives_a_killed_parent_or_imports_its_main_module(envir
             parent.kill()
     eventually(lambda: not any(alive(int(pid)) for pid in printed().split()), "all processes have ended")
     assert Path("imports.txt").read_text() == "__main__\n"
+
+
+@pytest.mark.parametrize(
+    ("code", "seconds", "message"),
+    [
+        ("raise SystemExit('first\\n' + input())", HANG_SECONDS, "^given$"),
+        ("raise SystemExit(3)", HANG_SECONDS, "has ended with status 3"),
+        ("import os; os.kill(os.getpid(), 9)", HANG_SECONDS, "was killed by SIGKILL"),
+        (WAITING, 0.1, "has not ended within 0.1 s"),
+    ],
+)
+def test_a_child_without_an_answer_says_why(code, seconds, message):
+    with pytest.raises(ChildProcessError, match=message):
+        output_of([sys.executable, "-c", code], b"given", seconds)
+
+
+def test_a_table_job_does_not_outlive_a_killed_site(environment):
+    Path("sitecustomize.py").write_text(
+        "import sys, time\nif sys.argv[0] == '-m':\n    open('blocked', 'w')\n    time.sleep(1000)"
+    )
+    site = "from metisfl_site.offers.child import read_in_child; read_in_child('site_table', {}, '')"
+    with subprocess.Popen([sys.executable, "-c", site], env=environment) as parent:
+        try:
+            eventually(Path("blocked").exists, "the job is busy", needs=[parent])
+            started = descendants(parent.pid)
+        finally:
+            parent.kill()
+    assert started
+    eventually(lambda: not any(map(alive, started)), "all processes have ended")

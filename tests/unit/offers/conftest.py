@@ -1,6 +1,4 @@
-import subprocess
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -17,17 +15,18 @@ def forked_table_jobs(request, tmp_path_factory, monkeypatch):
     if not request.node.get_closest_marker("extended"):
         return
 
-    def run(command, input, **_):
+    def output_of(command, given, seconds):
         from tests.support import commands  # It compiles the kernels, which collecting these tests must not do.
 
         module, *arguments = command[command.index("-m") + 1 :]
         question = tmp_path_factory.mktemp("job") / "question.json"
-        question.write_text(input, encoding="utf-8")
+        question.write_bytes(given)
         done = commands.run(arguments, Path.cwd(), module=module, stdin=question)
-        done.check_returncode()
-        return done
+        if done.returncode:
+            raise ChildProcessError(done.stderr.splitlines()[-1])
+        return done.stdout
 
-    monkeypatch.setattr(child, "subprocess", SimpleNamespace(run=run, SubprocessError=subprocess.SubprocessError))
+    monkeypatch.setattr(child, "output_of", output_of)
 
 
 @pytest.fixture
