@@ -268,6 +268,10 @@ def _irregular_columns(
                     problem += f", which needs parameter {PREFIX}quotes=double"
                 elif records.line_num > previous_line + 1:
                     problem += f". If {_UNQUOTED}"
+                if len(row) == width + 1 and rows_before + len(rows) == layout.rows_before:
+                    problem += ". If its first cell is a row name of R, write the file with row.names=FALSE"
+                elif len(row) < width and records.line_num == len(lines) and not piece.endswith(("\n", "\r")):
+                    problem += ". The file ends within this row, so it may be cut off"
                 raise TableError(problem)
             elif (
                 first_joined_row is None
@@ -286,9 +290,8 @@ def _irregular_columns(
                 f"row {number} has a cell of more than {MAX_CHARACTERS:,} characters, or a quotation mark that is not "
                 f"closed. If {_UNQUOTED}"
             ) from None
-        raise TableError(
-            f"row {number} has a quotation mark that is not closed properly ({error}). If {_UNQUOTED}"
-        ) from None
+        cause = "before the file ends, so it may be cut off" if "end of data" in str(error) else f"properly ({error})"
+        raise TableError(f"row {number} has a quotation mark that is not closed {cause}. If {_UNQUOTED}") from None
 
     if first_joined_row:
         request.warn(

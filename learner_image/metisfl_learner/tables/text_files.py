@@ -20,6 +20,7 @@ MAX_CHARACTERS = 16_000_000
 
 _BLOCK_BYTES = 1 << 20
 _SAMPLE_BYTES = 8 << 20
+_ENDS_EARLY = ("unexpected end of data", "truncated data", "incomplete multibyte sequence")
 _WINDOWS = "cp1252"
 _ENCODINGS = ("ascii", "utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", _WINDOWS)
 """The encodings that are recognised. With Cyrillic, Japanese or Chinese ones among them, chardet misreads Western
@@ -54,6 +55,8 @@ def open_text(file: BinaryIO, encoding: str) -> Iterator[TextIO]:
         with io.TextIOWrapper(file, encoding, error_handler(encoding), newline="") as text:
             yield text
     except UnicodeError as error:
+        if isinstance(error, UnicodeDecodeError) and error.reason in _ENDS_EARLY:
+            raise TableError(f"it ends within a character of {encoding}, so it may be cut off; copy it again") from None
         raise TableError(f"it is not text in {encoding} ({error}); set parameter {PREFIX}encoding") from None
 
 

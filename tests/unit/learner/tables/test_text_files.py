@@ -75,6 +75,22 @@ def test_a_large_file_in_two_encodings_needs_a_choice(read):
     assert read(content, encoding="cp1252").row(10_001) == ["2", "süd"]
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_a_file_that_is_cut_off_within_its_last_row_says_so(read, encoding):
+    rows = "a,b\n" + 'Zürich,"Genève"\n' * 20
+    whole = (rows + 'Zürich,"Genève"').encode(encoding)
+    for size in range(len(rows.encode(encoding)) + 1, len(whole)):
+        # After the separator, the row is whole, with an empty cell.
+        if whole[:size] != (rows + "Zürich,").encode(encoding):
+            with pytest.raises(TableError, match="may be cut off"):
+                read(whole[:size])
+
+
+def test_row_names_without_a_heading_are_named(read):
+    with pytest.raises(TableError, match=r"row 2 has 3 cells.*row\.names=FALSE"):
+        read(b'"a"\t"b"\n"1"\t1.5\t"x"\n"2"\t2.5\t"y"\n')
+
+
 def test_rows_and_lines_are_counted_across_pieces(tmp_path, monkeypatch):
     (tmp_path / "table").write_text('Title\na,b\n1,x\n2,"two\nlines"\n3,x\n4,"\n5,"\n6,x\n')
     for size in range(1, 40):
