@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
@@ -11,11 +12,15 @@ from rich.console import Console
 
 from metisfl.display.formatting import size
 from metisfl_driver.cluster import Progress
+from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 
 
 @contextmanager
 def copy_progress() -> Iterator[Progress]:
-    """Show a bar on a terminal, from the first report on. Elsewhere, print a line for each tenth of a step."""
+    """Show a bar on a terminal, from the first report on. Elsewhere, print a line for each tenth of a step.
+
+    SIGTERM and a closed terminal end the block as Ctrl-C does, so that the copy removes its unfinished file or claim.
+    """
     console = Console(stderr=True)
     columns = (bars.TextColumn("{task.description}"), bars.BarColumn(), bars.TimeElapsedColumn())
     bar = bars.Progress(*columns, console=console, transient=True)
@@ -33,5 +38,8 @@ def copy_progress() -> Iterator[Progress]:
             printed.add((step, tenth))
             click.echo(line, err=True)
 
-    with ExitStack() as shown:
-        yield show
+    try:
+        with Interrupts([signal.SIGTERM, signal.SIGHUP]), ExitStack() as shown:
+            yield show
+    except Interrupted:
+        raise click.Abort from None

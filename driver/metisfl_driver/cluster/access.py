@@ -11,7 +11,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from urllib3 import Timeout
-from urllib3.exceptions import HTTPError
+from urllib3.exceptions import HTTPError, ReadTimeoutError
 
 from metisfl.spec.reading.documents import yaml_text
 from metisfl_driver.cluster import ClusterError as ClusterError
@@ -215,14 +215,14 @@ class Stream:
         try:
             return bytes(self.response.read(size))
         except HTTPError as error:
-            raise ClusterError(f"the connection was interrupted: {error}; try again") from error
+            raise _interruption(error) from error
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the body in pieces. Raises ClusterError if the connection breaks."""
         try:
             yield from self.response.stream(_CHUNK_BYTES)
         except HTTPError as error:
-            raise ClusterError(f"the connection was interrupted: {error}; try again") from error
+            raise _interruption(error) from error
 
     def lines(self) -> Iterator[str]:
         """Yield the lines of the body as they arrive. Raises ClusterError if the connection breaks."""
@@ -233,7 +233,7 @@ class Stream:
                 for line in lines:
                     yield line.decode(errors="replace")
         except HTTPError as error:
-            raise ClusterError(f"the connection was interrupted: {error}; try again") from error
+            raise _interruption(error) from error
         if incomplete:
             yield incomplete.decode(errors="replace")
 
@@ -277,6 +277,13 @@ def _connect_from_pod(namespace: str | None) -> Cluster:
             f"no usable kubeconfig, and this pod's ServiceAccount cannot be used: {error}; "
             "set automountServiceAccountToken: true in the pod, or set KUBECONFIG"
         ) from error
+
+
+def _interruption(error: HTTPError) -> ClusterError:
+    # A forwarded port stays open and silent when its pod is deleted.
+    is_silent = isinstance(error, ReadTimeoutError)
+    cause = f"nothing has arrived for {_READ_SECONDS} seconds, as when a pod is restarted" if is_silent else error
+    return ClusterError(f"the connection was interrupted: {cause}; try again")
 
 
 def _request_target(path: str, query: Mapping[str, str]) -> str:

@@ -6,19 +6,22 @@ import hashlib
 import io
 import json
 import re
+import signal
 import socket
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from click.testing import Result
+from urllib3 import HTTPResponse
 
 from metisfl.archive import unpack, write
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles
-from metisfl_driver.cluster.access import Cluster, ClusterError, connect
+from metisfl_driver.cluster.access import Cluster, ClusterError, Stream, connect
 from metisfl_driver.cluster.controller import kept_code
 from metisfl_driver.cluster.install import default_image
 from metisfl_driver.cluster.put import putting, receiver
@@ -55,6 +58,14 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.fixture(params=[signal.SIGTERM, signal.SIGHUP], ids=["timeout", "closed terminal"])
+def send_signal(request: pytest.FixtureRequest) -> Iterator[Callable[..., None]]:
+    """A function that sends the signal to this process. Without a handler of the command, that fails the test."""
+    previous = signal.signal(request.param, lambda *_: pytest.fail("the command would end without cleaning up"))
+    yield lambda *_, **__: signal.raise_signal(request.param)
+    signal.signal(request.param, previous)
+
+
 # ---- export
 
 
@@ -74,6 +85,27 @@ def test_a_large_download_shows_its_progress(
     server.answers = {OBJECT: federation(), PROXY: (200, {}, CONTENT)}
     size = f"{len(CONTENT) / 1024:.1f} KiB"
     assert metisfl("export", "digits", "-o", str(file)).stderr == f"downloading: {size} of {size}\n"
+
+
+def test_a_download_that_a_signal_ends_leaves_no_hidden_file(
+    server: ApiServer, metisfl: Metisfl, file: Path, send_signal: Callable[..., None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server.answers = {OBJECT: federation(), PROXY: (200, {}, CONTENT)}
+    monkeypatch.setattr(Stream, "chunks", send_signal)
+    assert metisfl("export", "digits", "-o", str(file)).exit_code == 1
+    assert [path.name for path in file.parent.glob("*.tar*")] == ["digits.tar"]
+    assert file.read_bytes() == CONTENT
+
+
+def test_a_download_that_falls_silent_says_so(
+    server: ApiServer, metisfl: Metisfl, file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    body = Mock(spec=io.RawIOBase, closed=False, **{"read.side_effect": TimeoutError})
+    monkeypatch.setattr(
+        Cluster, "stream_from_pod", lambda cluster, *_: Stream(HTTPResponse(body, preload_content=False), cluster)
+    )
+    server.answers = {OBJECT: federation()}
+    assert "interrupted: nothing has arrived for 60 seconds" in metisfl("export", "digits", "-o", str(file)).output
 
 
 @pytest.mark.parametrize("damage", [lambda c: c[:-700], lambda c: c[:3000] + b"\xff" + c[3001:]], ids=["cut", "byte"])
@@ -268,6 +300,15 @@ def test_when_it_fails_what_was_made_is_removed_by_its_uid(
     assert result.exit_code == 1
     assert expected in re.sub(r"\s+", " ", result.output)
     assert {path: given["uid"] for path, given in zip(server.deleted, server.preconditions, strict=True)} == deleted
+
+
+@pytest.mark.usefixtures("volume")
+def test_a_restore_that_a_signal_ends_leaves_no_claim(
+    server: ApiServer, metisfl: Metisfl, file: Path, send_signal: Callable[..., None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("metisfl_driver.cluster.restoring.transfer", send_signal)
+    assert metisfl("restore", str(file)).exit_code == 1
+    assert set(server.deleted) == {JOB, CLAIM}
 
 
 def test_an_object_whose_making_was_not_answered_is_removed(server: ApiServer, metisfl: Metisfl, file: Path) -> None:

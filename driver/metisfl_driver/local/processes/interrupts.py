@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import threading
+from collections.abc import Sequence
 from types import FrameType, TracebackType
 from typing import Any, Self
 
@@ -20,8 +21,9 @@ class Interrupts:
     Only a program's main thread receives signals. In other threads, this has no effect.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, signals: Sequence[signal.Signals] = _SIGNALS) -> None:
         self.impatient = False
+        self._signals = signals
         self._raised = False
         self._previous_handlers: dict[int, Any] = {}
 
@@ -29,7 +31,7 @@ class Interrupts:
         if threading.current_thread() is not threading.main_thread():
             return self
         # Signals that the parent process has set to be ignored, as nohup does, stay ignored.
-        handled_signals = [number for number in _SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
+        handled_signals = [number for number in self._signals if signal.getsignal(number) != signal.SIG_IGN]
         self._previous_handlers = {number: signal.signal(number, self._receive) for number in handled_signals}
         return self
 
