@@ -96,5 +96,6 @@ NEVER_WITHHELD = {"ExportNeedsCode", "ExportNotChecked", "TooManyWarnings"}
 
 
 def test_each_warning_of_a_learner_is_either_harmless_or_about_values() -> None:
-    used = set().union(*(reasons_of_warnings(path.read_text()) for path in (ROOT / "learner_image").rglob("*.py")))
+    files = [*(ROOT / "learner_image").rglob("*.py"), *(ROOT / "analytics" / "metisfl_reader").rglob("*.py")]
+    used = set().union(*(reasons_of_warnings(path.read_text()) for path in files))
     assert sorted(used) == sorted([*HARMLESS, *ABOUT_VALUES, *NEVER_WITHHELD]), "see warnings/harmless_warnings.py"
