@@ -37,7 +37,7 @@ FIELDS = {
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held model "
     "validation",
-    "Validation": "shapes sums own events minCount minRows hasPersons",
+    "Validation": "shapes sums own events minCount hasPersons",
     "HeldMetrics": "sizes firstSites minCount scoredVersions",
     "TaskFailure": "taskId message budgetSpent refusedUpdate rangeExceeded",
     "MaskingReply": "taskId keys shares opened confirmed",
@@ -372,7 +372,7 @@ def _histograms_and_cells_stay_unless_they_are_allowed(allowed, starts):
 
 
 def validations(starts):
-    return [sent.fields["validation"] for _, sent in _each(starts, "evaluation") if "validation" in sent.fields]
+    return [sent.fields["validation"] for _, sent in _each(starts, "evaluation") if sent.fields.get("validation")]
 
 
 @promise("intervals")

@@ -20,7 +20,6 @@ _PREFERRED_THRESHOLDS = (0.5, 0.1, 0.2, 0.05, 0.3, 0.8, 0.02, 0.4, 0.7, 0.9, 0.6
 def validation_of(
     document: ValidationDocument,
     sums: ValidationSums,
-    min_rows: int,
     values: Values = (),
     groups: Sequence[Sequence[int]] = (),
     *,
@@ -28,8 +27,8 @@ def validation_of(
 ) -> ValidationDocument:
     """Add to a document what follows from the total `sums`, which has subgroups for these `groups` of `values`.
 
-    `min_rows` is the number of rows that is sure to be `min_count` persons. A reader who `is_own_data` has the rows,
-    and so gets the overall intervals also for a few events.
+    A reader who `is_own_data` has the rows, and so gets the overall intervals also for a few events, and all metrics of
+    each subgroup.
     """
     estimator = Estimator(sums)
     intervals = estimator.intervals(2 if is_own_data else document.min_count)
@@ -37,9 +36,9 @@ def validation_of(
         note = f"there are no intervals, because fewer than {document.min_count} persons are in a class, or in all"
         return document.model_copy(update={"notes": [*document.notes, note]})
 
-    subgroups, notes = subgroup_rows(sums, values, groups, document.min_count, min_rows) if groups else ([], [])
+    subgroups, notes = subgroup_rows(sums, values, groups, document.min_count, is_own_data) if groups else ([], [])
     has_classes = estimator.fewest("classes") >= document.min_count
-    bins = [_merged_bins(risks, min_rows) for risks in sums.get(RISKS, ()) if has_classes]
+    bins = [_merged_bins(risks, document.min_count) for risks in sums.get(RISKS, ()) if has_classes]
     # If the predicted class has no threshold of its own, its cells could differ by a few from another threshold's.
     is_near_threshold = document.has_persons and len(bins) == 1 and 0.5 not in bins[0][0]
     revealing = {"accuracy"} if estimator.fewest("answers") < document.min_count or is_near_threshold else set()
@@ -87,19 +86,20 @@ def site_rows(sites: Mapping[str, tuple[int, int, Mapping[str, Interval]]], site
     return rows
 
 
-def _merged_bins(risks: Floats, min_rows: int) -> tuple[list[float], Floats]:
-    """Return the thresholds between which no count of events or non-events is small, and the sums between them.
+def _merged_bins(risks: Floats, min_count: int) -> tuple[list[float], Floats]:
+    """Return the thresholds between which neither events nor non-events are those of a few persons, and the examples,
+    risks and events between them.
 
     The calibration plot and the decision curve share them, so that their differences are not small either.
     """
-    examples, _, events = risks
+    counts, persons = risks[:3], risks[3:]
     starts = [0]
     for threshold in _PREFERRED_THRESHOLDS:
         tried = sorted([*starts, THRESHOLDS.index(threshold) + 1])
-        counts = np.add.reduceat([events, examples - events], tried, axis=1).round()
-        if counts.any(axis=0).all() and not is_small(counts, min_rows).any():
+        in_bins = np.add.reduceat(persons, tried, axis=1).round(9)
+        if in_bins.any(axis=0).all() and not is_small(in_bins, min_count).any():
             starts = tried
-    return [THRESHOLDS[start - 1] for start in starts[1:]], np.add.reduceat(risks, starts, axis=1)
+    return [THRESHOLDS[start - 1] for start in starts[1:]], np.add.reduceat(counts, starts, axis=1)
 
 
 def _calibration(totals: Floats) -> list[CalibrationBin]:

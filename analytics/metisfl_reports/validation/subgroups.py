@@ -33,30 +33,30 @@ def merged_by_sites(values: Values, sites: Sequence[float], least: int) -> list[
 
 
 def subgroup_rows(
-    sums: ValidationSums, values: Values, groups: Sequence[Sequence[int]], min_count: int, min_rows: int
+    sums: ValidationSums, values: Values, groups: Sequence[Sequence[int]], min_count: int, is_own_data: bool
 ) -> tuple[list[ValidationRow], list[str]]:
     """Return the rows that may be shown, and notes on what is left out. `sums` has an entry for each of the `groups`.
 
-    Each class of a row has no examples or at least `min_rows`, which are sure to be those of `min_count` persons.
+    Each class of a row has no examples, or those of at least `min_count` persons.
     """
     crossed = sums[CROSSED]
     sizes = np.einsum("iic->ic", crossed)
 
     def smallest_class(group: list[int]) -> float:
-        counts = sizes[group].sum(axis=0)
+        counts = sizes[group].sum(axis=0).round(9)
         return float(counts.min() if len(counts) == 2 else counts[counts > 0].min())
 
     rows: list[ValidationRow] = []
     notes = []
     shown: list[list[list[int]]] = []
     for column, indices in _by_column([values[group[0]][0] for group in groups]):
-        merged = _merged([[index] for index in indices if sizes[index].any()], smallest_class, min_rows)
+        merged = _merged([[index] for index in indices if sizes[index].any()], smallest_class, min_count)
         if len(merged) < 2:
             notes.append(f"{column} has no subgroups: too few examples, events or sites have its values")
             continue
         # An empty cell of two columns can make one subgroup a part of another, so that they can be subtracted.
         tables = [table for earlier in shown for table in _cross_tables(crossed, merged, earlier) if table.any()]
-        if any(is_small(table, min_rows).any() and not table.all() for table in tables):
+        if any(is_small(table, min_count).any() and not table.all() for table in tables):
             notes.append(f"{column} has no subgroups: with those of an earlier column, they would reveal a small count")
             continue
 
@@ -64,12 +64,14 @@ def subgroup_rows(
         estimators = list(_estimators(with_merged_subgroups(sums, merged)))
         # One subgroup's cells follow from the others' and the total, so all show them or none does.
         hidden: set[str] = set()
-        may_be_nested = any(table.min() < min_rows for table in tables)
+        may_be_nested = any(table.min() < min_count for table in tables)
         if may_be_nested or min(each.fewest("cells") for each in estimators) < min_count:
             hidden |= OF_CELLS
         if may_be_nested or min(each.fewest("answers") for each in estimators) < min_count:
             hidden.add("accuracy")
-        if hidden and not estimators[0].is_regression:
+        if is_own_data or estimators[0].is_regression:
+            hidden.clear()
+        if hidden:
             notes.append(f"{column} lacks the metrics that would reveal a small count of right or wrong answers")
         for group, estimator in zip(merged, estimators, strict=True):
             label = " or ".join(
@@ -94,9 +96,9 @@ def _merged(groups: list[list[int]], size: Callable[[list[int]], float], least: 
 
 
 def _cross_tables(crossed: np.ndarray, rows: list[list[int]], columns: list[list[int]]) -> np.ndarray:
-    """Return the examples of each class in each pair of groups, with the shape (classes, rows, columns)."""
+    """Return a lower bound of each class's persons in each pair of groups, with the shape (classes, rows, columns)."""
     cells = np.array([[crossed[np.ix_(row, column)].sum(axis=(0, 1)) for column in columns] for row in rows])
-    return cells.transpose(2, 0, 1)
+    return cells.round(9).transpose(2, 0, 1)
 
 
 def _estimators(sums: ValidationSums) -> Iterator[Estimator]:

@@ -46,13 +46,12 @@ class _Validation:
 
     async def document(self, classes: tuple[str, ...]) -> ValidationDocument:
         parts, offer, table = self.parts, self.parts.offer, self.spec.derived_table
-        min_count = max(table.min_count if table else MIN_COUNT, offer.min_count)
         document = ValidationDocument(
             source=self.source,
             examples=parts.examples,
             site_count=parts.site_count,
             has_persons=offer.has_persons,
-            min_count=min_count,
+            min_count=max(table.min_count if table else MIN_COUNT, offer.min_count),
             classes=list(classes),
             sites=site_rows(parts.sites, parts.site_count),
         )
@@ -70,7 +69,7 @@ class _Validation:
             self.notes.append(f"there are no subgroups: {error}")
         document = document.model_copy(update={"notes": self.notes})
         try:
-            return validation_of(document, sums, max(min_count, offer.min_rows), values, groups)
+            return validation_of(document, sums, values, groups)
         except (ValueError, LookupError, ArithmeticError) as error:  # A site's wrong sums must not cost the model.
             return document.model_copy(update={"notes": [f"there are no intervals, as the sums are invalid: {error}"]})
 
@@ -79,7 +78,8 @@ class _Validation:
         parts, offer = self.parts, self.parts.offer
         if not offer.shapes:
             sites = listed(parts.lacking, 3) or "a site"
-            raise NoTotalError(f"{sites} offered no sums, or those of another model; a policy needs `intervals: true`")
+            needed = "a policy needs `intervals: true`, and `calibration` in `maskedMetrics`"
+            raise NoTotalError(f"{sites} offered no sums, or those of another model; {needed}")
         shapes = {name: shape for name, shape in offer.shapes.items() if not name.startswith(SUBGROUPS)}
         plain = {name: offer.sums[name] for name in shapes if offer.sums}
         if not parts.keeping:

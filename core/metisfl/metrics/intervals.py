@@ -22,7 +22,6 @@ from metisfl.metrics.validation import (
     MOMENTS,
     POSITIONS,
     REGRESSION_TERMS,
-    RISKS,
     SCORE_TERMS,
     SCORES,
     Floats,
@@ -207,7 +206,7 @@ class Estimator:
         histograms = {index: counts for index, counts in histograms.items() if counts.any(axis=1).all()}
         if histograms:
             yield "auc", self._mean_of_fits({index: _auc(counts) for index, counts in histograms.items()})
-        if RISKS not in self._sums:
+        if not self._total(self._terms["log_loss"]):  # The scores only rank the examples.
             return
         log_loss = self._mean_of_ratios((self._terms["log_loss"], row))
         yield "log_loss", log_loss and log_loss._replace(basis=self._terms["log_loss"])

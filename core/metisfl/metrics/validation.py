@@ -4,12 +4,13 @@ Sums are arrays by name, which add up over sites. A *column* is the second of tw
 
     moments  (terms, terms)           the products of each person's totals of the terms below, summed over persons
     scores   (columns, 2 · roc.BINS)  the histograms of `roc`
-    risks    (columns, 3, bins)       the examples, their risks and their events between consecutive THRESHOLDS
+    risks    (columns, 5, bins)       between consecutive THRESHOLDS: the examples, their risks and their events, and
+                                      the `_person_shares` of the events and of the other examples
 
 A metric is a function of the terms' totals, which are the first row of `moments`. The other rows give its variance by
 person, whatever the pooled values turn out to be, so one pass over the examples is enough.
 
-The sums of subgroups have the same names after SUBGROUPS, and a first axis with an entry for each value of each column.
+Subgroups have the first two, with SUBGROUPS before the name, and a first axis for each value of each column.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ SITES = f"{SUBGROUPS}sites"
 """The number of sites that have each value, with the shape (values,)."""
 
 CROSSED = f"{SUBGROUPS}crossed"
-"""The number of examples of each class that have both of two values, with the shape (values, values, classes)."""
+"""The `_person_shares` of each class that have both of two values, with the shape (values, values, classes)."""
 
 THRESHOLDS = (0.01, 0.02, 0.05, 0.1, 0.15, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.9, 0.95)
 
@@ -100,13 +101,17 @@ def validation_sums(outcomes: Outcomes) -> ValidationSums:
         return {}
     with np.errstate(all="ignore"):
         sums = _sums(outcomes, groups=1)
+        if SCORES in sums and outcomes.are_risks:
+            sums[RISKS] = _risks(outcomes)
         if (members := outcomes.subgroups) is not None:
             parts = [_sums(outcomes.rows(rows), groups=members.shape[1]) for rows in members.T]
             sums |= {SUBGROUPS + name: np.array([part[name] for part in parts]) for name in parts[0]}
             sums[SITES] = np.asarray(members.any(axis=0), np.float64)
-            of_classes = [members[outcomes.targets == index] for index in range(outcomes.classes)]
-            counted = of_classes if 0 < outcomes.classes * members.shape[1] ** 2 <= _MAX_MOMENTS else [members]
-            sums[CROSSED] = np.stack([part.T.astype(np.float64) @ part for part in counted], axis=-1)
+            classes = [outcomes.targets == index for index in range(outcomes.classes)]
+            if not 0 < len(classes) * members.shape[1] ** 2 <= _MAX_MOMENTS:
+                classes = [np.ones(len(members), bool)]
+            shares = (_person_shares(rows, outcomes.persons) for rows in classes)
+            sums[CROSSED] = np.stack([(members.T * each) @ members for each in shares], axis=-1)
     return sums if all(np.isfinite(values).all() for values in sums.values()) else {}
 
 
@@ -123,7 +128,7 @@ def _sums(outcomes: Outcomes, groups: int) -> dict[str, Floats]:
 
     logits = outcomes.logits if fits(len(CLASS_TERMS + SCORE_TERMS)) else None
     terms = [np.ones(count), outcomes.targets == outcomes.predicted, outcomes.log_losses]
-    scores, risks = [], []
+    scores = []
     for index, label in enumerate(outcomes.columns if fits(len(CLASS_TERMS)) else ()):
         actual, predicted = outcomes.targets == label, outcomes.predicted == label
         terms += [actual, predicted, actual & predicted]
@@ -135,16 +140,35 @@ def _sums(outcomes: Outcomes, groups: int) -> dict[str, Floats]:
         powers = [u, u * u, u * u * u]
         terms += [risk, *powers, *(actual * power for power in powers)]
         scores.append(np.bincount(actual * roc.BINS + bins, minlength=2 * roc.BINS))
-        # A risk on a threshold counts as positive, also after the rounding errors of its logit.
-        risk_bins = np.searchsorted(THRESHOLDS, risk + 1e-12)
-        risks.append([np.bincount(risk_bins, weights, len(THRESHOLDS) + 1) for weights in (None, risk, actual)])
 
     sums = {MOMENTS: _moments(terms, outcomes.persons)}
     if scores:
         sums[SCORES] = np.array(scores, np.float64)
-    if scores and outcomes.are_risks:
-        sums[RISKS] = np.array(risks, np.float64)
     return sums
+
+
+def _risks(outcomes: Outcomes) -> Floats:
+    assert outcomes.logits is not None
+    sums = []
+    for label, logits in zip(outcomes.columns, outcomes.logits.T, strict=True):
+        actual, risk = outcomes.targets == label, 1 / (1 + np.exp(-logits))
+        # A risk on a threshold counts as positive, also after the rounding errors of its logit.
+        bins = np.searchsorted(THRESHOLDS, risk + 1e-12)
+        shares = (_person_shares(rows, outcomes.persons) for rows in (actual, ~actual))
+        sums.append([np.bincount(bins, weights, len(THRESHOLDS) + 1) for weights in (None, risk, actual, *shares)])
+    return np.array(sums, np.float64)
+
+
+def _person_shares(chosen: NDArray[np.bool_], persons: NDArray[Any] | None) -> Floats:
+    """Return weights that add up to 1 over the chosen examples of each person, and are 0 for the others.
+
+    Their total over any examples is at most the number of persons behind these, and it adds up over bins and values.
+    """
+    shares = chosen.astype(np.float64)
+    if persons is not None:
+        _, owners, counts = np.unique(persons[chosen], return_inverse=True, return_counts=True)
+        shares[chosen] = 1 / counts[owners]
+    return shares
 
 
 def _moments(terms: Sequence[NDArray[Any]], persons: NDArray[Any] | None) -> Floats:
@@ -195,7 +219,7 @@ def packed(sums: ValidationSums) -> bytes:
 def parse_shapes(text: str) -> Shapes:
     """Read the JSON of `shapes_of`, which comes from another party. Raises ValueError."""
     shapes = json.loads(text)
-    names = {prefix + name for prefix in ("", SUBGROUPS) for name in (MOMENTS, SCORES, RISKS)} | {SITES, CROSSED}
+    names = {MOMENTS, SCORES, RISKS, SUBGROUPS + MOMENTS, SUBGROUPS + SCORES, SITES, CROSSED}
     if not isinstance(shapes, dict) or not shapes.keys() <= names:
         raise ValueError("these are not the sums of a validation")
     are_sizes = all(

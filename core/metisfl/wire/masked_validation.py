@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass
 import numpy as np
 
 from metisfl.metrics.validation import (
+    CROSSED,
     MOMENTS,
     RISKS,
     Shapes,
@@ -48,7 +49,7 @@ class ValidationQuestion:
 
     @property
     def _wide(self) -> Shapes:
-        return {name: shape for name, shape in self.shapes.items() if name.endswith((MOMENTS, RISKS))}
+        return {name: shape for name, shape in self.shapes.items() if name.endswith((MOMENTS, RISKS, CROSSED))}
 
     @property
     def _counted(self) -> Shapes:

@@ -83,4 +83,4 @@ def validation_of_file(answers: Answered, model: Description) -> ValidationDocum
     )
     sums = validation_sums(replace(answers.outcomes, subgroups=np.hstack(members) if members else None))
     groups = [[index] for index in range(len(values))]
-    return validation_of(document, sums, model.min_count, values, groups, is_own_data=True) if sums else document
+    return validation_of(document, sums, values, groups, is_own_data=True) if sums else document

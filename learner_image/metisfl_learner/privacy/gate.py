@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.disclosure.persons import histogram, least_rows
+from metisfl.disclosure.persons import least_rows
 from metisfl.faults import Warn
 from metisfl.logs import ContextLogger
 from metisfl.metrics import calibration
@@ -666,7 +666,10 @@ class Gate:
     ) -> None:
         """Add to a released evaluation what may leave for its validation, and keep the sums that need masks."""
         is_private = self._terms is not None and (self._terms.learners_add_noise or self.private_metrics)
-        if is_private or not self.limits.intervals or evaluation.examples < self.limits.min_examples:
+        if is_private or evaluation.examples < self.limits.min_examples:
+            return
+        evaluation.validation.SetInParent()  # Even an empty one lets the result say why it has no intervals.
+        if not self.limits.intervals:
             return
         needs_masks = self.masks_metrics or not self.limits.metric_details
         shows_own = self._share_metrics and not self.masks_metrics
@@ -683,8 +686,6 @@ class Gate:
             allows_sums=lambda metric: self._share_sums and allows(metric, masked=needs_masks),
             allows_own=lambda metric: shows_own and allows(metric, masked=False),
         )
-        if outcomes.persons is not None:
-            message.min_rows = least_rows(histogram(outcomes.persons), min_count)
         if needs_masks:
             if message.sums and self.adds_to_totals:
                 self.totals.keep_validation(evaluation, message, model_digest())

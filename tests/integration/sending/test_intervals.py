@@ -137,6 +137,7 @@ async def test_a_small_site_withholds_its_own_intervals_and_persons_are_counted(
     result = await result_of(tmp_path, [own] * 4, PLAIN, TABLE | {"person": "id"})
     (validation,) = result["validations"]
     assert validation["persons"] == validation["examples"] // 4
+    assert [row["label"] for row in validation["subgroups"] if row["column"] == "sex"] == ["f", "m"]
     assert [bool(row["metrics"]) for row in validation["sites"]] == [True, True, True, False]
     # A second site's events are hidden, so that those of the small one do not follow from the total.
     assert [row["events"] is None for row in validation["sites"]] == [False, False, True, True]
@@ -153,6 +154,22 @@ async def test_if_one_site_lacks_a_permission_it_trains_and_nobody_sends_those_s
     for site in range(3):
         assert entries(tmp_path / str(site), "update")
         assert [permission] not in [entry["names"] for entry in entries(tmp_path / str(site), "total")]
+
+
+@pytest.mark.parametrize(
+    ("fields", "privacy", "needed"),
+    [
+        ({"metricDetails": False}, MASKS, "`intervals: true`"),
+        ({"metricDetails": False}, MASKED_METRICS, "`intervals: true`"),
+        (PERMITTED | {"maskedMetrics": []}, MASKED_METRICS, "`calibration` in `maskedMetrics`"),
+    ],
+)
+async def test_if_no_site_has_the_permission_the_result_says_so(tmp_path, received, fields, privacy, needed):
+    result = await result_of(tmp_path, [with_policy(**fields)] * 3, privacy)
+    (validation,) = result["validations"]
+    assert validation["overall"] is None
+    assert needed in validation["notes"][0]
+    assert not any(each.validation.ByteSize() for each in received)
 
 
 async def test_a_regression_is_added_up_under_masks(tmp_path):

@@ -149,7 +149,7 @@ def test_a_perfect_share_has_the_exact_bound_and_a_few_events_have_no_interval()
 def test_the_calibration_plot_and_the_decision_curve_count_the_pooled_rows():
     y, logits = public_table("fair")
     empty = ValidationDocument(source="Learners", examples=len(y), site_count=3, has_persons=False, min_count=11)
-    document = validation_of(empty, total(classified(y, logits)), 11)
+    document = validation_of(empty, total(classified(y, logits)))
     risks, thresholds = expit(logits), [each.threshold for each in document.net_benefits]
     assert len(thresholds) > 4
     for point in document.net_benefits:

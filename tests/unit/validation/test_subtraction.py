@@ -52,7 +52,7 @@ class Study:
         document = ValidationDocument(**fields, min_count=MIN_COUNT, sites=site_rows(sites, 4))
         groups = [[index] for index in range(len(VALUES))]
         total = added(list(map(validation_sums, parts)))
-        return published_validation(validation_of(document, total, MIN_COUNT, VALUES, groups))
+        return published_validation(validation_of(document, total, VALUES, groups))
 
     def known(self, document):
         """Yield the rows behind each count that the document gives, exactly or as a share."""
@@ -116,6 +116,35 @@ def test_the_reader_finds_a_count_that_is_only_left_out():
     others = [study.events & (study.site == site) for site in range(3)]
     hidden = study.events & (study.site == 3)
     assert revealed([study.events, *others], [hidden]) == [hidden.sum()]
+
+
+def with_persons(persons, events, logits, is_male):
+    members = np.transpose([~is_male, is_male])
+    outcomes = Outcomes(events * 1, (logits > 0) * 1, 2, logits[:, None], persons=persons, subgroups=members)
+    fields = {"source": "Learners", "examples": len(events), "site_count": 1, "has_persons": True}
+    document = ValidationDocument(**fields, min_count=MIN_COUNT)
+    return validation_of(document, validation_sums(outcomes), VALUES[:2], [[0], [1]])
+
+
+@pytest.mark.parametrize(("men", "rows_with_event", "labels"), [(11, 1, ["f", "m"]), (11, 7, ["f", "m"]), (10, 7, [])])
+def test_a_subgroup_needs_persons_with_an_event_however_many_rows_they_have(men, rows_with_event, labels):
+    persons, visits = np.divmod(np.arange(200 * 8), 8)
+    has_event = (persons < men) | (persons >= 150)
+    logits = np.random.default_rng(0).normal(-2, 1, len(persons))
+    document = with_persons(persons, has_event & (visits < rows_with_event), logits, persons < 100)
+    assert [row.label for row in document.subgroups] == labels
+
+
+def test_with_repeated_persons_a_curve_keeps_its_thresholds_and_each_bin_has_enough_persons():
+    random = np.random.default_rng(0)
+    persons = np.repeat(np.arange(600), random.choice([3, 5], 600))
+    logits = random.normal(-2.7, 0.9, 600)[persons] + random.normal(0, 0.5, len(persons))
+    events = random.random(len(persons)) < expit(logits)
+    thresholds = [point.threshold for point in with_persons(persons, events, logits, persons < 300).net_benefits]
+    assert len(thresholds) >= 4
+    bins = np.digitize(expit(logits), thresholds)
+    for index, outcome in product(range(len(thresholds) + 1), (events, ~events)):
+        assert len(set(persons[outcome & (bins == index)])) >= MIN_COUNT
 
 
 def test_values_of_too_few_sites_are_merged_within_their_column():

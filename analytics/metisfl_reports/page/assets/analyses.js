@@ -65,8 +65,9 @@ function resultTable(name, { titles, rows }) {
     { title: first, cell: label },
     ...others.map((title, index) => ({ title: title.replace(" = ", "\u00a0=\u00a0"), number: true, cell: ({ cells }) => numberText(cells[index + 1]) })),
   ], rows, (row) => row);
-  // A table without a title for its labels has a column for each group, and may need the whole width.
-  table.node.classList.toggle("baseline", !first);
+  // A table without a title for its labels has a column for each group. Like many intervals, that may need the whole width.
+  const hasManyIntervals = rows.some(({ cells }) => cells.filter((cell) => cell.includes(" to ")).length > 2);
+  table.node.classList.toggle("baseline", !first || hasManyIntervals);
   return table.node;
 }
 

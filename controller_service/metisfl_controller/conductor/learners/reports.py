@@ -46,6 +46,5 @@ def _validation_offer(message: pb.Validation) -> ValidationOffer:
         own={each.name: Interval(each.value, each.lower, each.upper, each.error) for each in message.own},
         events=message.events,
         min_count=message.min_count,
-        min_rows=message.min_rows,
         has_persons=message.has_persons,
     )

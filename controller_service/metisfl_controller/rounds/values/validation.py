@@ -20,7 +20,6 @@ class ValidationOffer:
     own: Mapping[str, Interval] = field(default_factory=dict)
     events: int = 0
     min_count: int = 1
-    min_rows: int = 1
     has_persons: bool = False
 
 
@@ -32,6 +31,5 @@ def combined_offer(offers: Sequence[ValidationOffer]) -> ValidationOffer:
         shapes,
         added(arrived) if arrived else {},
         min_count=max(offer.min_count for offer in offers),
-        min_rows=max(offer.min_rows for offer in offers),
         has_persons=any(offer.has_persons for offer in offers),
     )

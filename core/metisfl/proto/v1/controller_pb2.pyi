@@ -1683,7 +1683,7 @@ Global___Evaluation: _TypeAlias = Evaluation  # noqa: Y015
 @_typing.final
 class Validation(_message.Message):
     """What a learner contributes to the intervals, the calibration and the subgroups of a version, in case that becomes the
-    result. See metisfl.metrics.validation.
+    result. See metisfl.metrics.validation. It is empty if the site's policy allows none of it.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1693,7 +1693,6 @@ class Validation(_message.Message):
     OWN_FIELD_NUMBER: _builtins.int
     EVENTS_FIELD_NUMBER: _builtins.int
     MIN_COUNT_FIELD_NUMBER: _builtins.int
-    MIN_ROWS_FIELD_NUMBER: _builtins.int
     HAS_PERSONS_FIELD_NUMBER: _builtins.int
     shapes: _builtins.str
     """JSON: the shape of each sum that the learner offers, by name. Empty if it offers none."""
@@ -1702,8 +1701,7 @@ class Validation(_message.Message):
     events: _builtins.int
     """Its examples in the second of two classes, rounded to a multiple of 5. 0 if they are withheld."""
     min_count: _builtins.int
-    """The fewest persons that a result may describe, and a number of rows that is sure to have so many."""
-    min_rows: _builtins.int
+    """The fewest persons that a result may describe."""
     has_persons: _builtins.bool
     @_builtins.property
     def own(self) -> _containers.RepeatedCompositeFieldContainer[Global___Interval]:
@@ -1717,12 +1715,11 @@ class Validation(_message.Message):
         own: _abc.Iterable[Global___Interval] | None = ...,
         events: _builtins.int = ...,
         min_count: _builtins.int = ...,
-        min_rows: _builtins.int = ...,
         has_persons: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "has_persons", b"has_persons", "min_count", b"min_count", "min_rows", b"min_rows", "own", b"own", "shapes", b"shapes", "sums", b"sums"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "has_persons", b"has_persons", "min_count", b"min_count", "own", b"own", "shapes", b"shapes", "sums", b"sums"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
