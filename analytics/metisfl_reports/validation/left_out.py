@@ -95,6 +95,28 @@ def left_out_view(sites: Sequence[ValidationRow]) -> ResultView:
     return ResultView(heading=heading, blocks=list(_blocks(sites)))
 
 
+def left_out_methods(sites: Sequence[ValidationRow]) -> str:
+    """Return the paragraph on the method for a paper."""
+    sentences = [
+        f"In an internal-external cross-validation, each of {plural(len(sites), 'site')} was left out of the training "
+        "in turn, and evaluated the model of the others."
+    ]
+    if withheld := [row.label for row in sites if not row.metrics]:
+        sentences.append(f"Estimates were withheld at {listed(withheld, len(withheld))}.")
+    rows = pooled_rows(sites)
+    if rows:
+        sentences.append(
+            f"The estimates of {len(sites) - len(withheld)} sites were pooled on the scales of their intervals with "
+            "random effects (DerSimonian and Laird), and the modified Hartung-Knapp interval."
+        )
+    if len(rows) > 1:
+        sentences.append(
+            "The range at a new site is a 95 % prediction interval with Student's t. Its variance between sites is the "
+            "larger of that estimate and the sample variance of the sites' values less their smallest own variance."
+        )
+    return " ".join(sentences) + "\n"
+
+
 def _blocks(sites: Sequence[ValidationRow]) -> Iterator[Block]:
     names = pooled_names(sites)
     means, ranges = ([row.metrics for row in pooled_rows(sites)] + [{}, {}])[:2]

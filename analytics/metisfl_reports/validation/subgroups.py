@@ -88,11 +88,16 @@ def _by_column(columns: Sequence[str]) -> Iterator[tuple[str, list[int]]]:
 
 
 def _merged(groups: list[list[int]], size: Callable[[list[int]], float], least: int) -> list[list[int]]:
-    """Merge the two smallest groups until none is below `least`, or one is left."""
-    groups = sorted(groups, key=size)
-    while len(groups) > 1 and size(groups[0]) < least:
-        groups = sorted([sorted(groups[0] + groups[1]), *groups[2:]], key=size)
-    return sorted(groups)
+    """Merge the two smallest groups until none is below `least`, or one is left.
+
+    Of equal ones, the nearest is taken, because values such as stages have an order.
+    """
+    while len(groups) > 1 and size(smallest := min(groups, key=size)) < least:
+        others = [group for group in groups if group != smallest]
+        partner = min(others, key=lambda group: (size(group), abs(group[0] - smallest[0])))
+        others.remove(partner)
+        groups = sorted([*others, sorted(smallest + partner)])
+    return groups
 
 
 def _cross_tables(crossed: np.ndarray, rows: list[list[int]], columns: list[list[int]]) -> np.ndarray:

@@ -17,11 +17,25 @@ _MOST_PARAMETERS = 12
 def training_line(spec: FederationSpec) -> str:
     """Return a line such as `training: 2 epochs per round, batch size 16, learning rate 0.1; parameters: width=64`.
 
-    Defaults are marked, because a learner's code may have its own values. Only parameters that are numbers are shown,
-    since others may be secret. The line is empty if the federation does not train.
+    The line is empty if the federation does not train.
     """
     if not spec.kind.facts.has_rounds or spec.evaluates_only:
         return ""
+    parts = [local_training(spec)]
+    if steps := steps_of(spec):
+        until = f" to {steps.last_round}" if steps.last_round else ""
+        parts.append(f"from round {steps.local_rounds + 1}{until}, one gradient step per round instead")
+    elif note := exclusion_note(spec):
+        parts.append(note)
+    return f"training: {'; '.join(filter(None, parts))}"
+
+
+def local_training(spec: FederationSpec) -> str:
+    """Return the settings of the rounds in which learners train locally.
+
+    Defaults are marked, because a learner's code may have its own values. Only parameters that are numbers are shown,
+    since others may be secret.
+    """
     training = spec.training
     length = plural(training.steps, "step") if training.steps else plural(training.epochs_or_default, "epoch")
     length += " per round"
@@ -47,9 +61,4 @@ def training_line(spec: FederationSpec) -> str:
     if left_to_defaults and not spec.learner.command:
         defaults = ", ".join(text for name, text in texts.items() if name in left_to_defaults)
         parts.append(f"unless the learner's code has its own: {defaults}")
-    if steps := steps_of(spec):
-        until = f" to {steps.last_round}" if steps.last_round else ""
-        parts.append(f"from round {steps.local_rounds + 1}{until}, one gradient step per round instead")
-    elif note := exclusion_note(spec):
-        parts.append(note)
-    return f"training: {'; '.join(filter(None, parts))}"
+    return "; ".join(filter(None, parts))

@@ -13,6 +13,9 @@ import yaml
 from sklearn.metrics import roc_auc_score
 
 import metisfl
+from metisfl.spec.training import GradientStepsSpec
+from metisfl_driver.local.results.methods import methods_text
+from metisfl_driver.local.results.record import read_record
 from tests.support import commands
 
 SITES = ("north", "south", "west")
@@ -71,7 +74,19 @@ def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_
         assert ElementTree.fromstring((paper / f"validation_{figure}.svg").read_text()).findall("{*}polyline")
     methods = (paper / "methods.txt").read_text()
     assert all(words in methods for words in ("for 2 rounds", "formed by sex", "DeLong", "paired differences"))
-    assert "secure aggregation" not in methods
+    assert "learning rate 0.3" in methods
+    assert not any(words in methods for words in ("secure aggregation", "gradients", "planned"))
+
+    record = read_record(tmp_path / "trained/summary.json")
+    spec = record.federation.spec
+    changes = {
+        "training": spec.training.model_copy(update={"gradient_steps": GradientStepsSpec(localRounds=1)}),
+        "table": spec.table.model_copy(update={"subgroups": ["sex", "stage"]}),
+    }
+    federation = record.federation.model_copy(update={"spec": spec.model_copy(update=changes)})
+    methods = methods_text(record.model_copy(update={"federation": federation}))
+    assert "rounds 2 to 2 was one step of the optimiser SOAP" in methods
+    assert "Subgroups by stage were planned" in methods
 
 
 def test_each_site_is_left_out_in_turn_and_compare_gives_the_same_table(command, tmp_path):

@@ -123,7 +123,7 @@ async def test_the_validation_is_that_of_the_pooled_rows(tmp_path, received, gat
     subgroups = {(row["column"], row["label"]): row for row in validation["subgroups"]}
     assert_describes(subgroups["sex", "m"], rows[rows["sex=m"] == 1])
     wards = [label for column, label in subgroups if column == "ward"]
-    assert wards == (["a", "b", "c"] if privacy is PLAIN else ["a or c", "b"])
+    assert wards == (["a", "b", "c"] if privacy is PLAIN else ["a", "b or c"])
 
     assert any(each.validation.sums for each in received) == (gate is own)
     assert any(each.validation.own for each in received) == (privacy is not MASKED_METRICS)

@@ -418,6 +418,7 @@ def test_evaluate_has_intervals_subgroups_and_the_importance_of_inputs(patients)
     for row in scores.validation.subgroups:
         rows = np.isin(columns[row.column], row.label.split(" or "))
         assert row.examples == rows.sum() > 4
+        assert row.metrics["recall"].value == pytest.approx(metrics.recall_score(ill[rows], risks[rows] > 0.5))
         assert row.metrics["log_loss"].value == pytest.approx(metrics.log_loss(ill[rows], risks[rows]), rel=1e-5)
 
     order = np.random.default_rng(0).permutation(len(risks))

@@ -12,14 +12,14 @@ from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.preprocessing import scale
 from statsmodels.stats.meta_analysis import combine_effects
 
-from metisfl.api.documents import Estimate, ValidationDocument
+from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
 from metisfl.display.intervals import interval_text
 from metisfl.metrics.intervals import Estimator, student_quantile
 from metisfl.metrics.paired import differences, pseudo_values, verdict
 from metisfl.metrics.validation import Outcomes, added, validation_sums
 from metisfl_reports.page.comparison import Spread, spread_with_interval
 from metisfl_reports.validation.building import validation_of
-from metisfl_reports.validation.left_out import pooled
+from metisfl_reports.validation.left_out import left_out_methods, pooled
 
 pytestmark = pytest.mark.extended
 
@@ -198,6 +198,15 @@ def test_left_out_sites_are_pooled_as_by_statsmodels():
 @pytest.mark.parametrize("freedom", [3, 10.5, 1000])
 def test_students_quantile(freedom):
     assert student_quantile(freedom) == pytest.approx(stats.t.ppf(0.975, freedom), rel=2e-3)
+
+
+@pytest.mark.parametrize("count", [1, 4, 5])
+def test_the_method_of_leaving_out_names_what_was_pooled(count):
+    metrics = {"auc": Estimate(value=0.8, lower=0.7, upper=0.87, error=0.27)}
+    sites = [ValidationRow(label=str(site), examples=100, events=None, metrics=metrics) for site in range(count)]
+    text = left_out_methods([*sites, ValidationRow(label="tiny", examples=20, events=None, metrics={})])
+    assert "withheld at tiny" in text
+    assert (f"of {count} sites were pooled" in text, "sample variance" in text) == (count > 1, count == 5)
 
 
 def test_no_more_digits_are_printed_than_the_interval_supports():

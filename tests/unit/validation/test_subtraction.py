@@ -149,4 +149,5 @@ def test_with_repeated_persons_a_curve_keeps_its_thresholds_and_each_bin_has_eno
 
 def test_values_of_too_few_sites_are_merged_within_their_column():
     assert merged_by_sites(VALUES, [4, 3, 4, 2, 3], least=3) == [[0], [1], [2], [3, 4]]
+    assert merged_by_sites(VALUES, [4, 4, 4, 4, 1], least=3) == [[0], [1], [2], [3, 4]]
     assert merged_by_sites(VALUES, [4, 1, 4, 0, 3], least=3) == [[0, 1], [2], [3], [4]]

@@ -55,4 +55,6 @@ def better_alone(record: RunRecord) -> str:
         return ""
     sites = [site for site in is_better if is_better[site]]
     count = f"a better {criterion.metric} at {len(sites)} of {plural(len(is_better), 'reporting site')}"
-    return f"{count}: {listed(sites)}" if sites else count
+    if sites:
+        count += f": {listed(sites)}"
+    return f"{count}; each site's log says whether that can be chance" if record.validations else count

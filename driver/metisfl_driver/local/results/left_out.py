@@ -8,12 +8,11 @@ from pathlib import Path
 from metisfl.api.documents import ValidationRow
 from metisfl.disclosure.counts import rounded_count
 from metisfl.tables.csv_writing import csv_text
-from metisfl.text import plural
 from metisfl_driver.display.analyses import view_lines
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_reports.result_files.tables import marked_as_rounded, write_texts
 from metisfl_reports.result_files.validation import estimate_rows, figure_files
-from metisfl_reports.validation.left_out import left_out_view, pooled_names, pooled_rows
+from metisfl_reports.validation.left_out import left_out_methods, left_out_view, pooled_names, pooled_rows
 
 _STEM = "left-out"
 
@@ -47,16 +46,8 @@ def write_left_out(sites: list[ValidationRow], folder: Path) -> list[str]:
     """Write the table, the forest plots and the method to `folder`, and return lines for a terminal. Raises OSError."""
     view = left_out_view(sites)
     names = pooled_names(sites)
-    pooled = pooled_rows(sites)
-    rows = [row for row in estimate_rows([*sites, *pooled]) if row["metric"] in names]
-    method = (
-        f"In an internal-external cross-validation, each of {plural(len(sites), 'site')} was left out of the training "
-        "in turn, and evaluated the model of the others. The sites' estimates were pooled on the scales of their "
-        "intervals with random effects (DerSimonian and Laird), and the modified Hartung-Knapp interval."
-    )
-    if len(pooled) > 1:
-        method += " The range at a new site is a 95 % prediction interval with Student's t."
-    files = {f"{_STEM}.csv": csv_text(marked_as_rounded(rows)), f"{_STEM}_methods.txt": f"{method}\n"}
+    rows = [row for row in estimate_rows([*sites, *pooled_rows(sites)]) if row["metric"] in names]
+    files = {f"{_STEM}.csv": csv_text(marked_as_rounded(rows)), f"{_STEM}_methods.txt": left_out_methods(sites)}
     for earlier in folder.glob(f"{_STEM}_*.svg"):
         earlier.unlink()
     written = write_texts(files | figure_files(_STEM, view), folder)

@@ -8,7 +8,9 @@ import metisfl
 from metisfl.api.documents import ValidationDocument
 from metisfl.display.formatting import shape
 from metisfl.display.held_out import held_out_text
+from metisfl.display.training import local_training
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
+from metisfl.spec.gradient_steps import steps_of
 from metisfl.text import listed, plural
 from metisfl_driver.local.results.record import RunRecord
 
@@ -16,7 +18,9 @@ from metisfl_driver.local.results.record import RunRecord
 def methods_text(record: RunRecord) -> str:
     """Return the paragraph, or an empty text for a run without a validation."""
     validations = record.validations
-    sentences = [*_training(record), *(text for each in validations for text in _examples(each))]
+    table = record.federation.spec.table
+    planned = (table and table.subgroups) or []
+    sentences = [*_training(record), *(text for each in validations for text in _examples(each, planned))]
     return " ".join([*sentences, *_statistics(validations)]) + "\n" if validations else ""
 
 
@@ -28,6 +32,15 @@ def _training(record: RunRecord) -> Iterator[str]:
         return
     rounds = plural(document.committed_rounds, "round")
     yield f"The model was trained with {release} for {rounds} ({shape(record.federation, record.simulated_clients)})."
+    steps = steps_of(spec)
+    if steps is None or steps.local_rounds:
+        yield f"The sites trained locally ({local_training(spec)})."
+    if steps and document.committed_rounds > steps.local_rounds:
+        last = min(document.committed_rounds, steps.last_round or document.committed_rounds)
+        yield (
+            f"Each of the rounds {steps.local_rounds + 1} to {last} was one step of the optimiser SOAP with the mean "
+            "of the sites' gradients, without local training."
+        )
     if document.trained_on:
         yield f"The training used {document.trained_on}."
     if spec.scheme.facts.masked:
@@ -44,7 +57,7 @@ def _training(record: RunRecord) -> Iterator[str]:
         yield "The reported model is that of the last round."
 
 
-def _examples(validation: ValidationDocument) -> Iterator[str]:
+def _examples(validation: ValidationDocument, planned_subgroups: list[str]) -> Iterator[str]:
     examples = plural(validation.examples, "example")
     if validation.persons:
         examples += f" of {plural(validation.persons, 'person')}"
@@ -54,6 +67,8 @@ def _examples(validation: ValidationDocument) -> Iterator[str]:
     yield f"It was evaluated on {examples} at {plural(validation.site_count, 'site')} that {kind}."
     if columns := list(dict.fromkeys(str(row.column) for row in validation.subgroups)):
         yield f"Subgroups were formed by {listed(columns, len(columns))}."
+    if withheld := [column for column in planned_subgroups if column not in columns]:
+        yield f"Subgroups by {listed(withheld, len(withheld))} were planned, but could not be reported."
 
 
 def _statistics(validations: list[ValidationDocument]) -> Iterator[str]:
@@ -82,4 +97,4 @@ def _statistics(validations: list[ValidationDocument]) -> Iterator[str]:
             "round was chosen on the same examples, which favours it."
         )
     least = max(each.min_count for each in validations)
-    yield f"Subgroups and thresholds were merged, and results withheld, to hide counts below {least}."
+    yield f"Results were merged or withheld where they would have revealed a count below {least}."
