@@ -15,10 +15,10 @@ from metisfl.api.analyses import (
     SubgroupEffect,
     Term,
 )
+from metisfl.api.documents import CalibrationBin
 from metisfl.api.views import (
     Block,
     CalibrationPlot,
-    CalibrationPoint,
     ForestPlot,
     ForestRow,
     Note,
@@ -370,7 +370,7 @@ def _performance_blocks(result: RegressionResult, performance: Performance) -> I
     caption = (
         f"Calibration. Each point is a bin of risks, with its 95 % interval; {'; '.join(remarks)}. {note.capitalize()}."
     )
-    points = [CalibrationPoint(examples=each.rows, events=each.events, risk=each.risk) for each in bins]
+    points = [CalibrationBin(examples=each.rows, events=each.events, risk=each.risk) for each in bins]
     yield CalibrationPlot(part="calibration", bins=points, caption=caption, table=tables[0] if tables else None)
 
 

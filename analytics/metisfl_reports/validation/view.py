@@ -5,16 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
-from metisfl.api.views import (
-    Block,
-    CalibrationPlot,
-    CalibrationPoint,
-    DecisionCurve,
-    ForestPlot,
-    ForestRow,
-    Note,
-    ResultView,
-)
+from metisfl.api.views import Block, CalibrationPlot, DecisionCurve, ForestPlot, ForestRow, Note, ResultView
 from metisfl.display.intervals import interval_text, metric_title
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
 from metisfl.metrics.paired import verdict
@@ -91,7 +82,7 @@ def _calibration_plots(document: ValidationDocument) -> Iterator[CalibrationPlot
         rows = [[f"{each.risk:.2g}", str(each.examples), str(each.events)] for each in bins]
         yield CalibrationPlot(
             part=f"calibration{label.replace('/', '_')}",
-            bins=[CalibrationPoint(**dict(each)) for each in bins],
+            bins=bins,
             caption=f"{title}. Each point is a bin of risks; its 95 % interval takes the examples as independent.",
             table=table(["mean risk", "examples", "events"], rows)[0],
         )

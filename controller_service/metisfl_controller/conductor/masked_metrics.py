@@ -9,7 +9,7 @@ If metrics are not masked, the only total is that of the result's details (`stat
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator, Mapping, Sequence, Set
+from collections.abc import Collection, Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol, TypeVar
@@ -19,7 +19,6 @@ import numpy as np
 from metisfl.api.warnings import WarningReason
 from metisfl.metrics import calibration
 from metisfl.metrics.pooled import CALIBRATION, POOLED_METRICS
-from metisfl.metrics.validation import Shapes, ValidationSums
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.result import is_untrained
 from metisfl.secure_aggregation.roster import alias_of
@@ -28,7 +27,6 @@ from metisfl.spec.termination import MetricSource
 from metisfl.text import listed, shortened
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.masked_metrics import KEEPS_TO_EARLIER_SITES, TOTALLED_BEFORE, Measured, MetricsQuestion
-from metisfl.wire.masked_validation import ValidationQuestion
 from metisfl.wire.sums import Shape, Summands
 from metisfl.wire.votes import VoteQuestion
 from metisfl_controller.conductor.background import Background
@@ -160,7 +158,7 @@ class MaskedMetrics:
         sites = details.sites
         question = MetricsQuestion(version, sorted(map(alias_of, sites)), details.sizes)
         try:
-            metrics = await self._total_of_result(version, spec, sites.keys(), question)
+            metrics = await self.total_of_result(version, spec, sites.keys(), question)
         except NoTotalError as error:
             completed = replace(details, problem=str(error))
         else:
@@ -168,17 +166,7 @@ class MaskedMetrics:
             completed = details.with_total(self._report(question, metrics, sites, min_count))
         await committed.in_store(lambda: committed.store.record_details(version, completed))
 
-    async def validation_total(
-        self, version: int, spec: FederationSpec, sites: list[str], shapes: Shapes, groups: Sequence[list[int]] = ()
-    ) -> ValidationSums:
-        """Return the masked total of sums that these sites have kept for the result `version`. Raises NoTotalError."""
-        question = ValidationQuestion(version, sorted(map(alias_of, sites)), shapes, groups)
-        try:
-            return await self._total_of_result(version, spec, set(sites), question)
-        except NoTotalError as error:
-            raise NoTotalError(f"sites send their sums only in a masked total, and {error}") from error
-
-    async def _total_of_result(
+    async def total_of_result(
         self, version: int, spec: FederationSpec, sites: Set[str], question: _Question[Answer]
     ) -> Answer:
         """Try a total after the run, without waiting for an absent site. Raises NoTotalError."""

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from metisfl.api.documents import ValidationDocument
-from metisfl.metrics.validation import CROSSED, SITES, SUBGROUPS, ValidationSums, added, with_merged_subgroups
+from metisfl.metrics.validation import CROSSED, SITES, SUBGROUPS, Shapes, ValidationSums, added, with_merged_subgroups
+from metisfl.secure_aggregation.roster import alias_of
 from metisfl.sites.floors import MIN_COUNT
 from metisfl.spec import FederationSpec
 from metisfl.spec.derived import subgroup_values
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES
+from metisfl.wire.masked_validation import ValidationQuestion
 from metisfl_controller.conductor.masked_metrics import MaskedMetrics, NoTotalError
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.validations import ValidationParts
@@ -42,7 +45,6 @@ class _Validation:
     spec: FederationSpec
     parts: ValidationParts
     masked: MaskedMetrics
-    notes: list[str] = field(default_factory=list)
 
     async def document(self, classes: tuple[str, ...]) -> ValidationDocument:
         parts, offer, table = self.parts, self.parts.offer, self.spec.derived_table
@@ -66,8 +68,7 @@ class _Validation:
             if values:
                 sums, groups = await self._with_subgroups(sums, values)
         except NoTotalError as error:
-            self.notes.append(f"there are no subgroups: {error}")
-        document = document.model_copy(update={"notes": self.notes})
+            document = document.model_copy(update={"notes": [f"there are no subgroups: {error}"]})
         try:
             return validation_of(document, sums, values, groups)
         except (ValueError, LookupError, ArithmeticError) as error:  # A site's wrong sums must not cost the model.
@@ -87,18 +88,18 @@ class _Validation:
         if self.source is MetricSource.EVALUATORS:
             raise NoTotalError("evaluators have no masks, and not all sites allow metricDetails")
         presence = {SITES: offer.shapes[SITES]} if SITES in offer.shapes else {}
-        total = await self.masked.validation_total(self.version, self.spec, parts.keeping, shapes | presence)
+        total = await self._masked_total(shapes | presence)
         return {**total, **(added([total, plain]) if plain else {})}
 
     async def _with_subgroups(
         self, overall: ValidationSums, values: list[tuple[str, str]]
     ) -> tuple[ValidationSums, list[list[int]]]:
         """Add the sums of subgroups, and return them with the values in each. Raises NoTotalError."""
-        offer, keeping = self.parts.offer, self.parts.keeping
+        offer = self.parts.offer
         if offer.shapes.get(SITES) != [len(values)]:
             raise NoTotalError("a site offered no sums for them; a policy needs `subgroups: true`")
         plain = {name: sums for name, sums in offer.sums.items() if name.startswith(SUBGROUPS)}
-        if not keeping:
+        if not self.parts.keeping:
             is_masked = self.spec.scheme.facts.masked and self.source is MetricSource.LEARNERS
             groups = merged_by_sites(values, plain[SITES].tolist(), self.masked.least_sites if is_masked else 1)
             return {**overall, **with_merged_subgroups(plain, groups)}, groups
@@ -106,7 +107,15 @@ class _Validation:
         groups = merged_by_sites(values, overall[SITES].tolist(), self.masked.least_sites)
         shapes = {name: [len(groups), *shape[1:]] for name, shape in offer.shapes.items() if name.startswith(SUBGROUPS)}
         shapes[CROSSED][1] = len(groups)
-        total = await self.masked.validation_total(self.version, self.spec, keeping, shapes, groups)
+        total = await self._masked_total(shapes, groups)
         if plain:
             plain = with_merged_subgroups(plain, groups)
         return {**overall, **{name: sums + plain.get(name, 0) for name, sums in total.items()}}, groups
+
+    async def _masked_total(self, shapes: Shapes, groups: Sequence[list[int]] = ()) -> ValidationSums:
+        sites = set(self.parts.keeping)
+        question = ValidationQuestion(self.version, sorted(map(alias_of, sites)), shapes, groups)
+        try:
+            return await self.masked.total_of_result(self.version, self.spec, sites, question)
+        except NoTotalError as error:
+            raise NoTotalError(f"sites send their sums only in a masked total, and {error}") from error

@@ -9,7 +9,7 @@ from typing import Annotated, Literal, TypeAlias
 
 from pydantic import Field, computed_field
 
-from metisfl.api.documents import NetBenefit, _Document
+from metisfl.api.documents import CalibrationBin, NetBenefit, _Document
 
 
 class _Text(_Document):
@@ -89,15 +89,9 @@ class SurvivalPlot(_Figure):
     tests: list[str]
 
 
-class CalibrationPoint(_Document):
-    examples: int
-    events: int
-    risk: float
-
-
 class CalibrationPlot(_Figure):
     kind: Literal["Calibration"] = "Calibration"
-    bins: list[CalibrationPoint]
+    bins: list[CalibrationBin]
 
 
 class DecisionCurve(_Figure):

@@ -46,7 +46,9 @@ def metric_texts(document: FederationDocument, *, says_if_pooled: bool = True) -
     texts = {}
     for name, metric in by_shown_name(document).items():
         error = f" ± {metric.error:.2g}" if metric.error else ""
-        value, *limits = metric_digits(metric)
+        value, limits = number(metric.value), list[str]()
+        if metric.lower is not None and metric.upper is not None:
+            value, *limits = supported_digits(metric.value, metric.lower, metric.upper)
         parts = [f"{value}{error} (version {metric.version})"]
         if says_if_pooled:
             parts.append("pooled" if metric.pooled else "mean over sites")
@@ -56,13 +58,6 @@ def metric_texts(document: FederationDocument, *, says_if_pooled: bool = True) -
             parts.append(coverage[name])
         texts[name] = ", ".join(parts)
     return texts
-
-
-def metric_digits(metric: MetricValue) -> list[str]:
-    """Return a metric's value, followed by the limits of its interval if it has one."""
-    if metric.lower is None or metric.upper is None:
-        return [number(metric.value)]
-    return supported_digits(metric.value, metric.lower, metric.upper)
 
 
 def validation_texts(document: FederationDocument) -> list[tuple[str, str]]:
