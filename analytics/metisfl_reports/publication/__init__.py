@@ -99,7 +99,9 @@ def publication_of(
     if statistics and statistics.count_error is None:
         statistics = with_rounded_numbers(statistics)
 
-    notes = _rounding_notes(min_count)
+    # With repeated persons, a validation can show fewer rows than the statistics, because it counts the persons.
+    least_shown = min(filter(None, [min_count, *(each.min_count for each in validations)]), default=0)
+    notes = _rounding_notes(least_shown)
     if statistics and statistics.count_error is not None:
         statistics = _without_guessed_counts(statistics)
         notes.append(
@@ -126,7 +128,7 @@ def publication_of(
         statistics=statistics,
         left_out=list(left_out),
         similar_rows=list(findings(built_in_results, min_count)),
-        checks=list(checks(built_in_results, min_count)),
+        checks=list(checks(built_in_results, least_shown)),
         notes=notes,
         analysis_views=views_of(public.root) | validation_views(validations),
         validations=validations,

@@ -59,10 +59,8 @@ def _blocks(document: ValidationDocument) -> Iterator[Block]:
 
     yield from row_blocks("site", document.sites, overall)
     if withheld := sum(not row.metrics for row in document.sites):
-        yield Note(
-            text=f"no intervals at {plural(withheld, 'site')}: a site needs {document.min_count} persons with an event "
-            "and as many without, and its policy's permission"
-        )
+        needed = f"its policy's permission, and {document.min_count} persons, for a classifier in each class"
+        yield Note(text=f"no intervals at {plural(withheld, 'site')}: a site needs {needed}")
     yield from row_blocks("subgroup", document.subgroups, overall)
     if document.gains:
         names = metric_names(document.gains)

@@ -50,7 +50,7 @@ def command(tmp_path):
     return run
 
 
-def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_path):
+def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_path, monkeypatch):
     options = "--set table.subgroups=[sex] --set evaluation.localBaseline=true --json"
     result = json.loads(command(f"run federation.yaml --output trained {options}"))["result"]
     lower, upper = result["intervals"]["auc"]
@@ -79,10 +79,8 @@ def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_
 
     record = read_record(tmp_path / "trained/summary.json")
     spec = record.federation.spec
-    changes = {
-        "training": spec.training.model_copy(update={"gradient_steps": GradientStepsSpec(localRounds=1)}),
-        "table": spec.table.model_copy(update={"subgroups": ["sex", "stage"]}),
-    }
+    monkeypatch.setattr(f"{methods_text.__module__}.steps_of", lambda spec: GradientStepsSpec(localRounds=1))
+    changes = {"table": spec.table.model_copy(update={"subgroups": ["sex", "stage"]})}
     federation = record.federation.model_copy(update={"spec": spec.model_copy(update=changes)})
     methods = methods_text(record.model_copy(update={"federation": federation}))
     assert "rounds 2 to 2 was one step of the optimiser SOAP" in methods

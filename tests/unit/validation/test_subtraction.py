@@ -12,10 +12,12 @@ from scipy.linalg import orth
 from scipy.special import expit
 
 from metisfl.api.documents import ValidationDocument
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.metrics.intervals import Interval
 from metisfl.metrics.validation import THRESHOLDS, Outcomes, added, validation_sums
 from metisfl.sites.floors import SiteLimits
 from metisfl_learner.privacy.validation import validation_message
+from metisfl_reports.publication import publication_of
 from metisfl_reports.publication.validation import published_validation
 from metisfl_reports.validation.building import site_rows, validation_of
 from metisfl_reports.validation.subgroups import merged_by_sites
@@ -144,7 +146,13 @@ def test_with_repeated_persons_a_curve_keeps_its_thresholds_and_each_bin_has_eno
     assert len(thresholds) >= 4
     bins = np.digitize(expit(logits), thresholds)
     for index, outcome in product(range(len(thresholds) + 1), (events, ~events)):
-        assert len(set(persons[outcome & (bins == index)])) >= MIN_COUNT
+        assert not 0 < len(set(persons[outcome & (bins == index)])) < MIN_COUNT
+
+
+def test_a_publication_claims_no_higher_limit_than_its_validation_has():
+    statistics = StatisticsDocument(learners=4, rows=1000, min_count=64, columns=[])
+    publication = publication_of(None, statistics, validations=[Study(0).published()])
+    assert publication.checks == ["Counts from 1 to 10 are hidden, or merged with others."]
 
 
 def test_values_of_too_few_sites_are_merged_within_their_column():
