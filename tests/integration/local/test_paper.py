@@ -13,7 +13,6 @@ import yaml
 from sklearn.metrics import roc_auc_score
 
 import metisfl
-from metisfl.spec.training import GradientStepsSpec
 from metisfl_driver.local.results.methods import methods_text
 from metisfl_driver.local.results.record import read_record
 from tests.support import commands
@@ -50,7 +49,7 @@ def command(tmp_path):
     return run
 
 
-def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_path, monkeypatch):
+def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_path):
     options = "--set table.subgroups=[sex] --set evaluation.localBaseline=true --json"
     result = json.loads(command(f"run federation.yaml --output trained {options}"))["result"]
     lower, upper = result["intervals"]["auc"]
@@ -78,11 +77,11 @@ def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_
     assert not any(words in methods for words in ("secure aggregation", "gradients", "planned"))
 
     record = read_record(tmp_path / "trained/summary.json")
-    spec = record.federation.spec
-    monkeypatch.setattr(f"{methods_text.__module__}.steps_of", lambda spec: GradientStepsSpec(localRounds=1))
-    changes = {"table": spec.table.model_copy(update={"subgroups": ["sex", "stage"]})}
-    federation = record.federation.model_copy(update={"spec": spec.model_copy(update=changes)})
-    methods = methods_text(record.model_copy(update={"federation": federation}))
+    changed = yaml.safe_load(record.federation_yaml)
+    changed["spec"]["training"]["gradientSteps"] = {"localRounds": 1}
+    changed["spec"]["table"]["columns"].append({"name": "stage", "type": "Category", "values": ["I", "II"]})
+    changed["spec"]["table"]["subgroups"].append("stage")
+    methods = methods_text(record.model_copy(update={"federation_yaml": yaml.safe_dump(changed)}))
     assert "rounds 2 to 2 was one step of the optimiser SOAP" in methods
     assert "Subgroups by stage were planned" in methods
 
