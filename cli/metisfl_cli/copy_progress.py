@@ -11,8 +11,8 @@ from rich import progress as bars
 from rich.console import Console
 
 from metisfl.display.formatting import size
+from metisfl.launcher.interrupts import Interrupted, Interrupts
 from metisfl_driver.cluster import Progress
-from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 
 
 @contextmanager
