@@ -185,7 +185,7 @@ def kept_from(spec: FederationSpec, folders: Sequence[Path]) -> tuple[CodeFiles,
             # Kubernetes has the files of a ConfigMap in the folder ..data, and only links beside it.
             mounted = [folder / "..data" if (folder / "..data").is_dir() else folder for folder in folders]
             places = [unpacked(folder, Path(scratch)) for folder in mounted] or [Path(scratch)]
-            if not set(places) <= set(folders):
+            if folders and not set(places) <= set(folders):
                 # Somebody has chosen all that was sent, also with --include or with an earlier release.
                 learner = spec.learner.model_copy(update={"files": [*(spec.learner.files or ()), "*"]})
                 spec = spec.model_copy(update={"learner": learner})

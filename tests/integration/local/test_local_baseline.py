@@ -70,7 +70,7 @@ async def test_a_baseline_counts_at_its_own_best_round_and_a_silent_site_sees_it
 ) -> None:
     caplog.set_level("INFO")
     (tmp_path / "1").mkdir()
-    silent = Gate(PolicyRules(PolicySpec(metrics=[])), state_dir=tmp_path / "1", is_external=True)
+    silent = Gate(PolicyRules(PolicySpec(metrics=[], plain_updates=True)), state_dir=tmp_path / "1", is_external=True)
     async with controller(tmp_path, federation(2, ROUNDS, evaluation={"localBaseline": True})) as addresses:
         gates = enumerate([None, silent])
         await asyncio.gather(
