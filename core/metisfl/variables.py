@@ -200,6 +200,10 @@ class LearnerVariable(Variable):
         "for [aggregators](../training/topologies.md): the file with the addresses of their own controller",
     )
     API_TOKEN_FILE = "METISFL_API_TOKEN_FILE", "for aggregators: the file with the token of that controller's REST API"
+    FROZEN_FILES = (
+        "METISFL_FROZEN_FILES",
+        "folder with the frozen copy of the code, whose digest the learner reports; `metisfl run` sets this",
+    )
     UNLISTED_FILES = (
         "METISFL_UNLISTED_FILES",
         "JSON object with the names and paths of files that cause the warning `FileNotListed` if the code reads them; "

@@ -87,7 +87,6 @@ def _digest_file(folder: RunFolder) -> Path:
 
 
 def launch(
-    definition: Definition,
     study: Study,
     scenario: Scenario,
     folder: RunFolder,
@@ -103,18 +102,18 @@ def launch(
     All processes have ended when this returns. Failures and interrupts are part of the outcome. Raises RunFolderError,
     DiskError and OSError.
     """
-    uid = _prepare(definition, scenario, folder, resume)
+    uid = _prepare(scenario, folder, resume)
     began = time.monotonic()
     log = folder.logs / "controller.log"
     with Interrupts(), closing(progress), ExitStack() as stack:
         progress.open(scenario, str(folder.root))
-        code = stack.enter_context(frozen_code(study, progress.note))
+        code = stack.enter_context(frozen_code(study, folder, progress.note))
         environment = environment_of(scenario.federation, code)
         request = SimulationRequest(
             scenario=scenario,
             folder=folder,
             uid=uid,
-            import_paths=tuple(code.import_paths),
+            import_paths=(code.files, *code.import_paths),
             frozen_code=code.kept,
             one_worker_per_gpu=workers is None and ray is None,
             ray=ray,
@@ -169,7 +168,7 @@ def ending_lines(ended: Ended, folder: RunFolder, resume_command: str) -> list[s
     return [first_line, *(f"  {line}" for line in summary), *other_lines]
 
 
-def _prepare(definition: Definition, scenario: Scenario, folder: RunFolder, resume: bool) -> str:
+def _prepare(scenario: Scenario, folder: RunFolder, resume: bool) -> str:
     """Prepare the folder, and return the federation's uid. A resumed simulation must have the same clients."""
     digest = _digest(scenario)
     digest_file = _digest_file(folder)
@@ -186,8 +185,6 @@ def _prepare(definition: Definition, scenario: Scenario, folder: RunFolder, resu
     with disk_errors(folder.root):
         folder.simulation.mkdir(exist_ok=True)
         write_text(digest_file, digest)
-        if definition.source:
-            folder.write_source(definition.source)
     return uid
 
 

@@ -130,7 +130,7 @@ def simulate(
         display = SimulationProgress(Console(), quiet=not progress)
         study = definition.freeze(program_paths())
         earlier = _earlier_end(definition, study, scenario, folder) if resume else None
-        ended = earlier or launch(definition, study, scenario, folder, display, resume=resume, workers=workers, ray=ray)
+        ended = earlier or launch(study, scenario, folder, display, resume=resume, workers=workers, ray=ray)
     except (DefinitionError, InputError, LearnerCodeError, RunFolderError, DiskError) as error:
         raise RunError(str(error)) from error
     except OSError as error:

@@ -29,6 +29,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, NoReturn
 
+from metisfl.project import frozen_imports
 from metisfl_controller.libraries import allow_scipy
 from tests.support.deadlines import DEADLINES_VARIABLE, Deadlines
 from tests.support.processes import Process
@@ -206,6 +207,9 @@ def _run_module(argv: Sequence[str], environment: Mapping[str, str]) -> NoReturn
     os.environ.clear()
     os.environ.update(environment)
     sys.path[:0] = filter(None, environment.get("PYTHONPATH", "").split(os.pathsep))
+    if Path(sys.path[0], frozen_imports.CONTENTS).exists():  # An interpreter would import it at its start.
+        sys.modules.pop("sitecustomize", None)
+        importlib.import_module("sitecustomize")
     sys.dont_write_bytecode = bool(environment.get("PYTHONDONTWRITEBYTECODE"))
     allow_scipy()
     sys.argv, status = list(map(str, argv[3:])), 1

@@ -97,9 +97,7 @@ def simulate(
         definition = Definition.read(file, overrides)
         scenario = scenario_of(definition, population, training=not no_training, resumed=output if resume else None)
         folder = RunFolder((output or definition.new_output()).absolute(), given=definition.file)
-        ended = launch(
-            definition, definition.freeze(), scenario, folder, progress, resume=resume, workers=workers, ray=ray
-        )
+        ended = launch(definition.freeze(), scenario, folder, progress, resume=resume, workers=workers, ray=ray)
     except (DefinitionError, InputError, RunFolderError) as error:
         raise click.UsageError(str(error)) from error
     except DiskError as error:

@@ -1,7 +1,7 @@
 """A study, frozen once: its spec, its files and one digest. Nothing here imports the user's code.
 
-The files are the project's Python files, and the others that `learner.files` lists. Local processes import them from
-an `overlay`, and the controller keeps them, so what ran is what was kept.
+The files are the project's Python files, and the others that `learner.files` lists. Local processes import these
+contents (`frozen_imports`), and the controller keeps them, so what ran is what was kept.
 """
 
 from __future__ import annotations
@@ -49,6 +49,8 @@ class Study:
     """The SHA-256 of the spec and of the files that can affect the result."""
 
     listing: Listing
+    embedded: Mapping[str, bytes]
+    """Those of the `files` that come from a ConfigMap or a notebook, and not from the project."""
 
     @classmethod
     def freeze(
@@ -75,7 +77,7 @@ class Study:
             return files.get(name)
 
         # What the spec names and imports is frozen too, even if git ignores it or it contains a secret.
-        scripts = [name for _, name in script_names(spec, project) if read(name) is not None]
+        scripts = [name for name in _script_names(spec, project) if read(name) is not None]
         modules = [*(each.partition(":")[0] for each in entrypoints), *map(_module_of, scripts)]
         imported = imported_sources(modules, read, is_installed=is_installed)
 
@@ -87,12 +89,13 @@ class Study:
         for name, content in embedded.items():
             used[name] = re.sub(rb"[0-9a-f]{32}", b"", content)  # Cloudpickle gives each class a random id.
         in_other_folders = "".join(code_of(each, folders[1:]).sha256 for each in entrypoints)
-        return cls(spec, folders, project, files, digest_of(spec.model_dump_json() + in_other_folders, used), listing)
+        digest = digest_of(spec.model_dump_json() + in_other_folders, used)
+        return cls(spec, folders, project, files, digest, listing, embedded)
 
     @cached_property
     def script(self) -> str:
         """The Python file that the command names, or an empty text."""
-        return next((name for _, name in script_names(self.spec, self.project) if name in self.files), "")
+        return next((name for name in _script_names(self.spec, self.project) if name in self.files), "")
 
     @cached_property
     def kept(self) -> CodeFiles:
@@ -133,7 +136,7 @@ class Study:
         return [name for name in names if name not in self.files] if self.kept.files else []
 
     def edited_settings(self) -> list[str]:
-        """Return the names of the listed files that have changed since. Code can read them by the project's paths."""
+        """Return the names of the listed files that have changed since."""
         edited = []
         for path in self.listing.listed:
             with suppress(OSError, KeyError):
@@ -195,21 +198,21 @@ def kept_from(spec: FederationSpec, folders: Sequence[Path]) -> tuple[CodeFiles,
         return CodeFiles(), [f"note: the run keeps no copy of its code, because it cannot be read ({error})"]
 
 
-def script_names(spec: FederationSpec, project: Path) -> Iterator[tuple[str, str]]:
-    """Yield each word of the command that may name a Python file of the project, and the name of that file."""
+def _script_names(spec: FederationSpec, project: Path) -> Iterator[str]:
+    """Yield the names of the project's Python files that the words of the command may mean."""
     for before, word in pairwise(["", *(spec.learner.command or ())]):
         if before in ("-m", "--module"):
             stem = word.replace(".", "/")
-            yield from ((word, name) for name in (f"{stem}/__main__.py", f"{stem}.py"))
+            yield from (f"{stem}/__main__.py", f"{stem}.py")
         elif word.endswith(".py"):
             path = PurePosixPath(word.removeprefix(f"{workspace.DIRECTORY}/").removeprefix(f"{project}/"))
             if not path.is_absolute() and ".." not in path.parts:
-                yield word, str(path)
+                yield str(path)
 
 
 def _has_code(folder: Path, spec: FederationSpec, entrypoints: Sequence[str]) -> bool:
     if spec.learner.command:
-        return any((folder / name).is_file() for _, name in script_names(spec, folder.resolve()))
+        return any((folder / name).is_file() for name in _script_names(spec, folder.resolve()))
     return bool(entrypoints and code_of(entrypoints[0], [folder]).files)
 
 

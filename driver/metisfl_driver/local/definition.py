@@ -192,11 +192,14 @@ class Definition:
         with (
             disk_errors(folder.root),
             TemporaryDirectory(prefix="metisfl-fingerprints-") as fingerprints,
-            frozen_code(study, display.note) as code,
+            frozen_code(study, folder, display.note) as code,
         ):
             if not self.is_stored:
                 origin.save(folder)
-            self._write_inputs(folder)
+            if self.federation.is_mock:
+                from metisfl_driver.local.inputs import mock
+
+                mock.write_tables(self.federation, folder.root)
 
             host = HostSettings(
                 environment=dict(os.environ),
@@ -223,15 +226,6 @@ class Definition:
                 limits=Limits(startup=startup_timeout),
                 show_address=show_address,
             )
-
-    def _write_inputs(self, folder: RunFolder) -> None:
-        """Write the invented rows of a mock run, and the code that the Federation file contains."""
-        if self.federation.is_mock:
-            from metisfl_driver.local.inputs import mock
-
-            mock.write_tables(self.federation, folder.root)
-        if self.source:
-            folder.write_source(self.source)
 
 
 def _as_bytes(content: str | bytes) -> bytes:

@@ -1,19 +1,19 @@
-"""Gives a frozen study to the processes of this machine."""
+"""Gives a frozen study to the processes of this machine. `frozen_imports` is their side."""
 
 from __future__ import annotations
 
 import json
+import marshal
+import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
-from metisfl.project.overlay import overlay
-from metisfl.project.study import Study, script_names
-from metisfl.text import listed
-from metisfl.user_code.script_command import Command
+from metisfl.project import frozen_imports
+from metisfl.project.study import Study
 from metisfl.variables import LearnerVariable
+from metisfl_driver.local.folder.run_folder import RunFolder
 
 
 @dataclass(frozen=True)
@@ -21,57 +21,49 @@ class FrozenCode:
     """Where the files of a study are while it runs."""
 
     study: Study
+    import_paths: list[Path]
     folder: Path
-    """The `overlay` of the project."""
-
-    kept: Path
-    """The file with the copy that the controller keeps."""
+    """A process that has this folder first in its PYTHONPATH imports the frozen modules."""
 
     @property
-    def import_paths(self) -> list[Path]:
-        """The overlay, and then the study's folders, of which those in the project lead into the overlay."""
-        project = self.study.project
-        paths = [self.folder]
-        for folder in map(Path.resolve, self.study.folders):
-            paths.append(self.folder / folder.relative_to(project) if folder.is_relative_to(project) else folder)
-        return list(dict.fromkeys(paths))
-
-    def variables(self) -> dict[str, str]:
-        """Return the learners' variables, other than PYTHONPATH and those of the command."""
-        variables = unlisted_files(self.study)
-        if self.study.script and not self._script_argument:
-            variables["PYTHONSAFEPATH"] = "1"  # `python -m` would prefer the modules in its working folder.
-        return variables
-
-    def command(self) -> Command:
-        """Return the command of a script. It runs in the project, so that it saves its files there at once.
-
-        A shell script finds its Python files in its working folder, so it runs in the overlay, as does a ConfigMap.
-        """
-        study = self.study
-        script = str(self.folder / study.script)
-        arguments = [script if word == self._script_argument else word for word in study.spec.learner.command or ()]
-        is_in_project = study.script and all((study.project / name).exists() for name in study.files)
-        return Command(arguments, study.project if is_in_project else self.folder)
+    def files(self) -> Path:
+        """The folder with the study's files, for digests and for other machines."""
+        return self.folder / "study-files"
 
     @property
-    def _script_argument(self) -> str | None:
-        """The word of the command that is the path of the script. A script that is started with -m has none."""
-        words = (word for word, name in script_names(self.study.spec, self.study.project) if name == self.study.script)
-        return next((word for word in words if word.endswith(".py")), None)
+    def kept(self) -> Path:
+        """The file with the copy that the controller keeps."""
+        return self.folder / "code.json"
 
 
 @contextmanager
-def frozen_code(study: Study, notify: Callable[[str], None]) -> Iterator[FrozenCode]:
-    """Write the files of a study for the time of the block. Raises OSError."""
-    with overlay(study.files, study.project, notify) as folder, TemporaryDirectory(prefix="metisfl-kept-") as name:
-        kept = Path(name, "code.json")
-        kept.write_text(study.kept.model_dump_json(), encoding="utf-8")
+def frozen_code(study: Study, folder: RunFolder, notify: Callable[[str], None]) -> Iterator[FrozenCode]:
+    """Write the files of a study to a run's folder for the time of the block. Raises OSError."""
+    import_paths = list(study.folders)
+    if study.embedded:
+        folder.write_source(study.embedded)
+        import_paths.insert(0, folder.source)
+    code = FrozenCode(study, [path.absolute() for path in import_paths], folder.frozen.absolute())
+
+    shutil.rmtree(code.folder, ignore_errors=True)  # A killed run has left it.
+    code.folder.mkdir(mode=0o700)
+    try:
+        for name, content in study.files.items():
+            (code.files / name).parent.mkdir(parents=True, exist_ok=True)
+            (code.files / name).write_bytes(content)
+        in_project = study.files.keys() - study.embedded.keys()
+        contents = {str((study.project / name).resolve()): study.files[name] for name in in_project}
+        (code.folder / frozen_imports.CONTENTS).write_bytes(marshal.dumps(contents))
+        # With its own file name, this code counts as MetisFL's when an error is located.
+        hook = Path(frozen_imports.__file__)
+        startup = f"exec(compile({hook.read_bytes()!r}, {str(hook)!r}, 'exec'))"
+        (code.folder / "sitecustomize.py").write_text(startup, encoding="utf-8")
+        code.kept.write_text(study.kept.model_dump_json(), encoding="utf-8")
         for note in study.notes():
             notify(note)
-        yield FrozenCode(study, folder, kept)
-    if edited := study.edited_settings():
-        notify(f"warning: {listed(edited)} changed during the run; only a path from __file__ has led to the run's copy")
+        yield code
+    finally:
+        shutil.rmtree(code.folder, ignore_errors=True)
 
 
 def unlisted_files(study: Study) -> dict[str, str]:

@@ -20,7 +20,7 @@ from metisfl.user_code.script_command import Command
 from metisfl.variables import ControllerVariable, LearnerVariable, inherited
 from metisfl_driver.local.folder.address import from_this_machine
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_driver.local.frozen_code import FrozenCode
+from metisfl_driver.local.frozen_code import FrozenCode, unlisted_files
 from metisfl_driver.local.processes.supervisor import Launch
 
 CONTROLLER = "controller"
@@ -68,7 +68,7 @@ class HostSettings:
     """Folders from which processes import the user's code, in order of precedence."""
 
     code: FrozenCode | None = None
-    """The frozen study, to which `import_paths` lead. A site's group runs its files as they are."""
+    """The frozen study, whose modules replace those in `import_paths`. A site's group runs its files as they are."""
 
     listen: str | None = None
     """Where the controller listens for learners, as host:port. By default, on a free port of this machine only."""
@@ -123,16 +123,16 @@ def controller_launch(
         settings[ControllerVariable.TLS_DIR] = str(folder.certificates.controller)
     if federation.spec.controller.threads is not None:
         settings[ControllerVariable.THREADS] = str(federation.spec.controller.threads)
-    if sha256 := code_of(federation.spec.learner.entrypoint, host.import_paths).sha256:
+    frozen = [host.code.files] if host.code else []
+    if sha256 := code_of(federation.spec.learner.entrypoint, [*frozen, *host.import_paths]).sha256:
         settings[ControllerVariable.CODE_SHA256] = sha256
     if sha256 or federation.spec.learner.command:
         # Sites may be offered a correction while the run goes on, so their code is compared with today's too.
-        folders = host.code.study.folders if host.code else host.import_paths
-        settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(str(path.absolute()) for path in folders)
+        settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(str(path.absolute()) for path in host.import_paths)
     if host.code:
         settings[ControllerVariable.FROZEN_CODE] = str(host.code.kept)
     if entrypoints := federation.spec.controller_entrypoints:
-        settings["PYTHONPATH"] = python_path(host.import_paths, host.environment.get("PYTHONPATH"), entrypoints[0])
+        settings["PYTHONPATH"] = _python_path(host, entrypoints[0])
     return Launch(name, python_module("metisfl_controller"), _base_environment(host) | settings)
 
 
@@ -144,10 +144,9 @@ def learners_environment(federation: Federation, host: HostSettings) -> dict[str
     entrypoint = federation.spec.learner.entrypoint
     model_key: dict[str, str] = {} if host.model_key is None else {LearnerVariable.MODEL_KEY_FILE: str(host.model_key)}
     if (arguments := federation.spec.learner.command) and LearnerVariable.COMMAND not in host.learner_settings:
-        command = host.code.command() if host.code else Command(arguments, host.import_paths[0].absolute())
-        base |= command.local_variables(base)
+        base |= Command(arguments, host.import_paths[0].absolute()).local_variables(base)
     if host.code:
-        base |= host.code.variables()
+        base |= {LearnerVariable.FROZEN_FILES: str(host.code.files), **unlisted_files(host.code.study)}
 
     return base | {
         **thread_limits,
@@ -158,8 +157,13 @@ def learners_environment(federation: Federation, host: HostSettings) -> dict[str
         **model_key,
         **host.learner_settings,
         LearnerVariable.LOG_FORMAT: "text",
-        "PYTHONPATH": python_path(host.import_paths, base.get("PYTHONPATH"), entrypoint),
+        "PYTHONPATH": _python_path(host, entrypoint),
     }
+
+
+def _python_path(host: HostSettings, entrypoint: str) -> str:
+    path = python_path(host.import_paths, host.environment.get("PYTHONPATH"), entrypoint)
+    return f"{host.code.folder}{os.pathsep}{path}" if host.code else path
 
 
 def _threads_per_learner(federation: Federation, processors: int) -> int:

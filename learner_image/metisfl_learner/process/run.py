@@ -251,7 +251,8 @@ def _code(settings: Settings) -> Code:
         return Code(settings.code_sha256, {})
     if settings.entrypoint == SCRIPT:
         return Code("", {})  # The files that a command uses are not known.
-    return code_of(settings.entrypoint, sys.path)
+    frozen = [settings.frozen_files] if settings.frozen_files else []
+    return code_of(settings.entrypoint, [*frozen, *sys.path])
 
 
 def _note_contact(settings: Settings, reached: bool) -> None:

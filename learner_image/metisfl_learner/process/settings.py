@@ -126,6 +126,9 @@ class Settings:
     decline: bool = False
     """Only tell the controller that the site declines."""
 
+    frozen_files: Path | None = None
+    """In a local run: the folder with the frozen copy of the code."""
+
     code_sha256: str = ""
     """For an aggregator: the digest of its learners' code, if it is known."""
 
@@ -188,6 +191,7 @@ class Settings:
             output_dir=reader.path(Variable.OUTPUT_DIR),
             outcome_file=reader.path(Variable.OUTCOME_FILE),
             decline=reader.flag(Variable.DECLINE),
+            frozen_files=reader.path(Variable.FROZEN_FILES),
             code_sha256=reader.text(Variable.CODE_SHA256),
             termination_log=reader.path(Variable.TERMINATION_LOG),
             connect_deadline_seconds=given_deadline or HANG_SECONDS,

@@ -77,9 +77,7 @@ class Train:
                 outcome = definition.run(self.study, self.folder, _Relay(user), **options)
             else:
                 scenario = replace(scenario_of(definition, self.population, training=True), shows_time=False)
-                outcome = launch(
-                    definition, self.study, scenario, self.folder, _Relay(user), **options, **self.workers
-                ).outcome
+                outcome = launch(self.study, scenario, self.folder, _Relay(user), **options, **self.workers).outcome
         except DiskError as error:
             return Done(str(error), is_disk_error=True)
         except (InputError, RunFolderError, OSError) as error:

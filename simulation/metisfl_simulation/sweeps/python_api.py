@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from rich.console import Console
@@ -184,7 +185,8 @@ class _Sweep:
 
     def _checked_processes(self, runs: Sequence[Run]) -> JobProcesses:
         """Import the classes of all runs in child processes, and return what starts further ones. Raises InputError."""
-        code = self._stack.enter_context(frozen_code(self._studies[runs[0].name], notify=lambda _: None))
+        scratch = RunFolder(Path(self._stack.enter_context(TemporaryDirectory(prefix="metisfl-sweep-"))))
+        code = self._stack.enter_context(frozen_code(self._studies[runs[0].name], scratch, notify=lambda _: None))
         by_learner: dict[str, dict[str, FederationSpec]] = defaultdict(dict)
         for run in runs:
             spec = run.definition.federation.spec

@@ -42,7 +42,6 @@ class Mine(Learner):
 """
 
 SCRIPT = """
-import os
 from pathlib import Path
 import torch
 from metisfl_learner import script
@@ -50,7 +49,7 @@ from metisfl_learner import script
 model = torch.nn.Linear(1, 1, bias=False)
 torch.nn.init.zeros_(model.weight)
 for epoch in script.rounds(model, examples=10):
-    Path(os.environ["PROJECT"], "steps/small.py").write_text("STEP = 100")
+    Path("steps/small.py").write_text("STEP = 100")
     from steps.small import STEP
     model.weight.data += STEP
 Path("saved.txt").touch()
@@ -92,6 +91,18 @@ def test_an_edit_during_a_run_changes_neither_its_model_nor_its_predictions(tmp_
     assert float((tmp_path / "predicted.csv").read_text().split(",")[-1]) == 3 * 1 * 2
 
 
+@pytest.mark.parametrize("command", ["run", "simulate"])
+def test_a_run_that_reads_an_edited_file_stops_and_continues_with_the_edit(tmp_path, command):
+    create(tmp_path, entrypoint="learner:Mine", files=["scale.txt"])
+    edit = 'Path("scale.txt").write_text("5"); self.scale = float(Path("scale.txt").read_text())'
+    (tmp_path / "learner.py").write_text(LEARNER.replace('Path("steps/small.py").write_text("STEP = 100")', edit))
+    done = commands.run([command, "federation.yaml", "--output", "out"], tmp_path)
+    assert done.returncode
+    assert "scale.txt has changed since the run started" in " ".join((done.stdout + done.stderr).split())
+    metisfl(tmp_path, command, "federation.yaml", "--output", "out", "--resume")
+    assert weight(tmp_path / "out") == 2 * 5
+
+
 def test_a_resumed_run_freezes_the_project_again(tmp_path):
     create(tmp_path, entrypoint="learner:Mine", files=["scale.txt"])
     metisfl(tmp_path, "run", "federation.yaml", "--output", "out")
@@ -105,7 +116,7 @@ def test_all_runs_of_a_sweep_have_the_code_of_its_start(tmp_path):
     assert [weight(tmp_path / f"out/federated/seed-{seed}") for seed in (1, 2)] == [4, 4]
 
 
-def test_a_sweep_stops_if_a_listed_file_changes_because_a_relative_path_leads_to_todays(tmp_path):
+def test_a_sweep_stops_if_a_listed_file_changes(tmp_path):
     create(tmp_path, entrypoint="learner:Mine", files=["scale.txt"])
     (tmp_path / "learner.py").write_text(LEARNER.replace('"steps/small.py"', '"scale.txt"'))
     done = commands.run(["sweep", "federation.yaml", "--output", "out", "--seeds", "2", "--jobs", "1"], tmp_path)
@@ -114,8 +125,7 @@ def test_a_sweep_stops_if_a_listed_file_changes_because_a_relative_path_leads_to
 
 
 @pytest.mark.parametrize("command", ["python train.py", "python -m train", "sh start.sh"])
-def test_an_edit_does_not_reach_a_script_whose_own_files_reach_the_project(tmp_path, command, monkeypatch):
-    monkeypatch.setenv("PROJECT", str(tmp_path))
+def test_an_edit_does_not_reach_a_script_whose_own_files_reach_the_project(tmp_path, command):
     create(tmp_path, command=command.split())
     printed = metisfl(tmp_path, "run", "federation.yaml", "--output", "out")
     assert "keeps no copy of patient.json, scale.txt; list those" in printed

@@ -111,6 +111,11 @@ class RunFolder:
         return self.root / "source"
 
     @property
+    def frozen(self) -> Path:
+        """The folder with the frozen study, while the run is in progress."""
+        return self.root / ".frozen"
+
+    @property
     def model(self) -> Path:
         """The run's result. Up to release 0.10.0, this file had the final version."""
         return self.root / MODEL_FILE

@@ -1,0 +1,76 @@
+"""What a Python process sees that has a frozen study first in its search path."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from metisfl.project.study import Study
+from metisfl.spec import FederationSpec
+from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_driver.local.frozen_code import frozen_code
+
+EDITED = "raise SystemExit('edited')"
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Return a function that freezes a script in `tmp_path`, edits files, and starts it."""
+
+    def run(script, edits, arguments=("train.py",), path=()):
+        files = {"train.py": script, "lab/net.py": "def fail():\n    return 1 / 0\n", "lab/data/rows.csv": "1"}
+        for name, text in {**files, "net.yaml": "a: 1"}.items():
+            (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+            (tmp_path / name).write_text(text)
+        learner = {"command": ["python", "train.py"], "files": ["net.yaml"]}
+        spec = FederationSpec.model_validate({"learner": learner, "learnerGroups": [{"name": "a"}]})
+        study = Study.freeze(spec, [tmp_path])
+        folder = RunFolder(tmp_path / "out")
+        folder.frozen.mkdir(parents=True)  # As after a kill.
+        with frozen_code(study, folder, print) as code:
+            for name, text in edits.items():
+                (tmp_path / name).write_text(text)
+            environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, [code.folder, *path]))}
+            command = [sys.executable, *arguments]
+            done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+        assert not list(folder.root.iterdir())
+        return done.stdout + done.stderr
+
+    return run
+
+
+def test_the_code_finds_and_creates_files_in_the_project_itself(run, tmp_path):
+    script = "import lab.net, pathlib; print(*pathlib.Path(lab.net.__file__).parent.rglob('*.csv'), __file__)"
+    assert run(script, {"lab/net.py": EDITED}) == f"{tmp_path}/lab/data/rows.csv {tmp_path}/train.py\n"
+
+
+def test_a_traceback_has_the_projects_path_and_the_line_that_ran(run, tmp_path):
+    script = "import lab.net, traceback\ntry: lab.net.fail()\nexcept ArithmeticError: traceback.print_exc()"
+    assert f'"{tmp_path}/lab/net.py", line 2, in fail\n    return 1 / 0' in run(script, {"lab/net.py": EDITED})
+
+
+@pytest.mark.parametrize("arguments", [["train.py"], ["-m", "train"]])
+def test_an_edit_reaches_neither_a_restarted_script_nor_its_spawned_workers(run, tmp_path, arguments):
+    script = (
+        "import multiprocessing\n"
+        "def work(): print(__file__)\n"
+        "if __name__ == '__main__': multiprocessing.get_context('spawn').Process(target=work).start()"
+    )
+    assert run(script, {"train.py": EDITED}, arguments) == f"{tmp_path}/train.py\n"
+
+
+@pytest.mark.parametrize("read", ["open('net.yaml')", "pathlib.Path(__file__).with_name('net.yaml').read_text()"])
+def test_an_edited_listed_file_cannot_be_read(run, read):
+    assert "net.yaml has changed since the run started" in run(f"import pathlib; {read}", {"net.yaml": "a: 2"})
+
+
+def test_a_listed_file_that_is_saved_again_and_another_of_its_name_can_be_read(run):
+    script = "print(open('net.yaml').read(), open('lab/net.yaml').read())"
+    assert run(script, {"net.yaml": "a: 1", "lab/net.yaml": "a: 2"}) == "a: 1 a: 2\n"
+
+
+def test_the_users_sitecustomize_still_runs(run, tmp_path):
+    assert run("", {"lab/sitecustomize.py": "print('mine')"}, path=[tmp_path / "lab"]) == "mine\n"
