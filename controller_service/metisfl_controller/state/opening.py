@@ -297,11 +297,11 @@ def _forget_initial_model(database: sqlite3.Connection) -> None:
     database.execute("UPDATE federation SET layout = NULL")
 
 
-def is_in_use(directory: Path) -> bool:
-    """Whether a controller is running on this state directory."""
+def is_in_use(directory: Path, wait_seconds: float = 0) -> bool:
+    """Whether a controller is running on this state directory, and does not end within `wait_seconds`."""
     try:
         with (directory / "lock").open("rb") as file:
-            return not locks.try_lock(file.fileno(), shared=True)
+            return not locks.try_lock(file.fileno(), wait_seconds=wait_seconds, shared=True)
     except OSError:
         return False
 

@@ -13,6 +13,17 @@ from metisfl_driver.local.folder.ending import RunEnding
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolder, RunFolderError
 
+ENDING_SECONDS = 10.0
+"""The time that the controller of a killed command gets to end."""
+
+
+def check_not_running(folder: RunFolder) -> None:
+    """Raise RunFolderError if the folder's run is in progress, and so still needs the files that a start replaces."""
+    from metisfl_controller.state.opening import is_in_use  # New runs start faster without it.
+
+    if is_in_use(folder.root, ENDING_SECONDS):
+        raise RunFolderError(f"the run in {folder.root} is still in progress; stop it first, or wait for its end")
+
 
 def check_unused(folder: RunFolder) -> None:
     """Raise RunFolderError unless the folder is empty or does not exist."""

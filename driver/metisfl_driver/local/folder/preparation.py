@@ -24,7 +24,7 @@ from metisfl.spec import Federation
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.tls.pem import PemError
 from metisfl_driver.local.folder import stored_fields
-from metisfl_driver.local.folder.checks import check_unused, resumable_run
+from metisfl_driver.local.folder.checks import check_not_running, check_unused, resumable_run
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolder, RunFolderError
 
@@ -60,6 +60,7 @@ def prepare_run(
         raise RunFolderError(f"spec.tracking {problem}")
 
     if resume:
+        check_not_running(folder)
         run = resumable_run(folder, federation, controlled or federation)
     else:
         check_unused(folder)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import json
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -47,6 +48,19 @@ def test_only_its_owner_can_enter_the_folder_of_a_new_run(tmp_path: Path, exists
     folder.root.chmod(0o750)
     prepare_run(folder, federation(), resume=True)
     assert folder.root.stat().st_mode & 0o777 == 0o750
+
+
+def test_a_second_start_leaves_a_run_in_progress_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("metisfl_driver.local.folder.checks.ENDING_SECONDS", 0)
+    folder = RunFolder(tmp_path)
+    uid = prepare_run(folder, federation(), resume=False)
+    folder.endpoints.write_text("{}")
+    with (tmp_path / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with pytest.raises(RunFolderError, match="is still in progress"):
+            prepare_run(folder, federation(), resume=True)
+    assert folder.endpoints.exists()
+    assert prepare_run(folder, federation(), resume=True) == uid
 
 
 def test_two_runs_have_different_uids(tmp_path: Path) -> None:
