@@ -76,7 +76,7 @@ def test_learners_get_the_users_code_and_a_fair_share_of_threads(start: Starter)
     assert code == 0
     assert summary_of(out)["rounds"] == 2
     environment = json.loads((run.output / "learners" / "silo-a-1" / "environment.json").read_text())
-    assert environment["PYTHONPATH"].split(os.pathsep)[0] == str(start.folder)
+    assert environment["PYTHONPATH"].split(os.pathsep)[1] == str(start.folder)  # The frozen study is first.
     assert int(environment["OMP_NUM_THREADS"]) == max(1, usable_processors() // 3)
     assert environment["METISFL_ENTRYPOINT"] == "nothing:Nothing"
     assert environment["METISFL_STATE_DIR"] == str(run.output / "learners" / "silo-a-1")
