@@ -258,8 +258,8 @@ def _why_no_number(text: str, own: ColumnOptions) -> str:
     if re.fullmatch(_LIMIT, text):
         mapping = "|".join(f"{spelling}{ARROW}{value}" for spelling, value in {**own.values, text: "NUMBER"}.items())
         return (
-            "is not a number; to read such results as their limits, declare the column with detectionLimits: true. "
-            f"To choose another number, set {own.parameter('values', mapping)}"
+            f"is not a number; to choose one for it, set {own.parameter('values', mapping)}. "
+            "A new study can read all such results as their limits, with detectionLimits: true for the column"
         )
     # A marker would discard a measurement such as '12 cm'.
     is_measured = any(map(str.isdigit, text))

@@ -107,6 +107,15 @@ def test_the_graph_has_the_indicators_of_missing_numbers(patients, monkeypatch):
     np.testing.assert_allclose(probabilities[:, 1], expected, atol=1e-6)
 
 
+def test_the_description_says_which_inputs_take_the_limit_of_a_result(patients):
+    declared = table(["0", "1"])
+    declared["columns"] = [c | {"detectionLimits": True} if c["name"] == "weight" else c for c in declared["columns"]]
+    train_on_table(declared, 4)
+    assert command("model", "export", "run", "--format", "onnx").exit_code == 0
+    described = json.loads(Path("exported/model.json").read_text())["inputs"]
+    assert [name for name, entry in described.items() if "detectionLimits" in entry] == ["weight"]
+
+
 def test_the_graph_pools_rare_values_and_counts_them(patients):
     declared = table(["0", "1"])
     declared["columns"] = [each | {"other": "b"} if each["name"] == "ward" else each for each in declared["columns"]]

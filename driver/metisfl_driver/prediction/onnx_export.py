@@ -211,6 +211,8 @@ def _describe(session: Any, model: Model) -> dict[str, Any]:
         for name, entry in inputs.items():
             if values := recipe.columns[name].values:
                 entry["values"] = values
+            if recipe.columns[name].detection_limits:
+                entry["detectionLimits"] = "pass a result such as <3 or >1000 as its limit, and not as missing"
             if name in model.reader.moments:
                 mean, deviation = model.reader.moments[name]
                 own = model.reader.file_options.of(name)  # The graph takes numbers before their conversion.

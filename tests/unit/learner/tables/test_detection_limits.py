@@ -60,5 +60,5 @@ def test_the_same_rows_are_held_out_however_a_limit_is_read(tmp_path):
 def test_the_draft_for_an_analysis_leaves_the_choice_to_the_user(tmp_path):
     frame = pd.DataFrame({"crp": [*np.arange(3.5, 30), "<3"], "age": [50, 60] * 14})
     path = text_file(tmp_path, frame.to_csv(index=False))
-    assert "learners will refuse: in row 29, '<3' is not a number; to read such results" in drafted(path)[1]
+    assert "learners will refuse: in row 29, '<3' is not a number; to choose one" in drafted(path)[1]
     assert drafted(path, "-p", "table.values.crp=<3->1.5") == ({"crp": None, "age": None}, "")

@@ -80,7 +80,7 @@ def test_advice_on_headings_and_spellings(tmp_path):
         (CLEAN.replace("180", "180 mg"), "'180 mg' is not a number; correct it$"),
         (
             CLEAN.replace("180", "<60"),
-            "'<60' is not a number; .* detectionLimits: true.*'table.values.chol=<60->NUMBER'$",
+            "'<60' is not a number; .*'table.values.chol=<60->NUMBER'. A new study .* detectionLimits: true",
         ),
         (CLEAN.replace("180", "No"), "'No' is not a number; write no as 0 and yes as 1, .* table.values.chol$"),
         (CLEAN.replace("180", "2024-05-01"), "is a date or a time"),
