@@ -16,11 +16,11 @@ LINEAR_CLASSIFIER = False  # Whether there are too few rows for a network with s
 
 
 class LinearClassifier(nn.Module):
-    """A logistic regression. Dropout regularises it as a ridge penalty would, but lets it become confident."""
+    """A logistic regression. The penalty applies to its weights, and a separate factor lets it become confident."""
 
     def __init__(self, features, outputs):
         super().__init__()
-        self.dropout = nn.Dropout(0.8)
+        self.penalty = 15_000 / len(features)  # the weight decay, times the number of rows
         self.linear = nn.Linear(len(features), outputs)
         nn.init.zeros_(self.linear.weight)
         nn.init.zeros_(self.linear.bias)
@@ -28,12 +28,11 @@ class LinearClassifier(nn.Module):
         self.confidence = nn.Parameter(torch.zeros(1))
 
     def forward(self, x):
-        x = self.dropout(2 * torch.asinh(x / 2))
+        x = 2 * torch.asinh(x / 2)
         # Adam moves each parameter equally fast, so these factors set how fast the weights, bias and confidence learn.
         return 10 * self.linear(12 / self.linear.in_features * x) * torch.exp(5 * self.confidence)
 
     def keep_plain(self):
-        self.dropout.p = 0
         self.confidence.requires_grad_(False)
 
 
@@ -141,7 +140,7 @@ class MyLearner(TorchLearner):
             context.stop_unless_accepted("NegativeTargets", problem)
         # The fewer rows all sites have, the simpler the model has to stay.
         rows = max(1, len(table.train.y)) * max(1, context.partition.count)
-        weight_decay = 0 if LINEAR_CLASSIFIER else (4 if table.classes else 0.6) / rows
+        weight_decay = getattr(model, "penalty", 4 if table.classes else 0.6) / rows
         scheduler = falling_rate
         # With differential privacy, only a plain network is trained.
         if context.learners_add_noise:
