@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import time
 from collections import Counter
@@ -215,8 +216,8 @@ def _failed_learner(document: FederationDocument | None, supervisor: Supervisor)
     if document is not None and document.state is FederationState.FAILED:
         process_names = supervisor.restarts().keys()
         for name in process_names:
-            # The spaces keep a name from matching the end of a longer one.
-            if f" {name}: " in f" {document.message}":
+            # The space keeps a name from matching the end of a longer one.
+            if re.search(rf" {re.escape(name)}( and \S+ more)?: ", f" {document.message}"):
                 return _failed_process(name, supervisor)
     return None
 
