@@ -11,7 +11,7 @@ from pydantic.json_schema import SkipJsonSchema
 
 from metisfl.api.documents import _Document
 from metisfl.api.flow import Exclusion
-from metisfl.api.kinds import Coarse, Count, Estimate, QuantityKind, Setting
+from metisfl.api.kinds import Coarse, Count, Estimate, QuantityKind, Setting, TeamCount, TeamValue
 
 
 class Bin(_Document):
@@ -83,10 +83,10 @@ class StatisticsDocument(_Document):
     delta: Annotated[float, QuantityKind.SETTING] | None = None
     rarities: SkipJsonSchema[str | None] = Field(default=None, exclude=True)
     """For hashed words: see `metisfl.tables.rarities`. Only `for_learners` writes it, so no result shows it."""
-    measured: SkipJsonSchema[dict[str, tuple[float, float]]] = Field(default={}, exclude=True)
+    measured: SkipJsonSchema[dict[str, tuple[TeamValue, TeamValue]]] = Field(default={}, exclude=True)
     """The true means and deviations, if `columns` has those of an earlier model: see `metisfl.tables.kept_scaling`.
     Only `for_learners` writes them."""
-    indicators: SkipJsonSchema[list[int]] = Field(default=[], exclude=True)
+    indicators: SkipJsonSchema[list[TeamCount]] = Field(default=[], exclude=True)
     """The positions in `columns` of the numbers that get an indicator of missing values. The names of the widest table
     would not fit into a message. Only `for_learners` writes them."""
 

@@ -59,8 +59,7 @@ def numeric_fields(annotation, field=None):
             yield from numeric_fields(each, field)
     elif isinstance(annotation, type) and issubclass(annotation, BaseModel):
         for name, each in annotation.model_fields.items():
-            if not each.exclude:  # No file has such a field.
-                yield from numeric_fields(each.annotation, (annotation, name))
+            yield from numeric_fields(each.annotation, (annotation, name))
 
 
 def test_each_numeric_field_declares_its_kind():
