@@ -1,8 +1,9 @@
-"""Counts and lists in messages."""
+"""Counts, lists and names in messages."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
 
 
 def plural(count: int, noun: str) -> str:
@@ -28,3 +29,10 @@ def listed(names: Iterable[str], most: int = 10) -> str:
 def alternatives(names: Sequence[str]) -> str:
     """Join two or more names as "a, b or c"."""
     return f"{', '.join(names[:-1])} or {names[-1]}"
+
+
+def site_names(learners: Collection[str]) -> dict[str, str]:
+    """Return the name that results show for each learner: `north` for `north-0`, if its group has no other one."""
+    groups = {learner: learner.rpartition("-")[0] for learner in learners}
+    sizes = Counter(groups.values())
+    return {learner: learner.removesuffix("-0") if sizes[group] == 1 else learner for learner, group in groups.items()}

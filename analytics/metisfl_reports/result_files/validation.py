@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from decimal import Decimal
 
 from metisfl.api.documents import ValidationDocument, ValidationRow
 from metisfl.api.views import CalibrationPlot, DecisionCurve, ForestPlot, ResultView
@@ -11,18 +12,18 @@ from metisfl.tables.csv_writing import csv_text
 from metisfl_analyses.presenting import Rows, fields_of
 from metisfl_reports.result_files.figures import svg_of
 from metisfl_reports.result_files.tables import marked_as_rounded
-from metisfl_reports.validation.view import file_stem, metric_names, view_of
+from metisfl_reports.validation.view import file_stem, metric_names, view_of, with_site_labels
 
 
 def validation_files(document: ValidationDocument) -> dict[str, str]:
     """Return the text of each file of a published validation, by its name."""
-    classes = document.classes
+    classes, labelled = document.classes, with_site_labels(document)
     labels = (classes[1:] if len(classes) == 2 else classes) or range(len(document.calibration))
     tables = {
         "": estimate_rows([document.overall] if document.overall else [], classes),
-        "_sites": estimate_rows(document.sites, classes),
+        "_sites": estimate_rows(labelled.sites, classes),
         "_subgroups": estimate_rows(document.subgroups, classes),
-        "_gains": estimate_rows(document.gains),
+        "_gains": estimate_rows(labelled.gains),
         "_calibration": [
             {"class": label, **fields_of(each)}
             for label, bins in zip(labels, document.calibration, strict=False)
@@ -40,7 +41,7 @@ def estimate_rows(rows: Sequence[ValidationRow], classes: Sequence[str] = ()) ->
     lines: Rows = []
     for row in rows:
         for name in metric_names([row]):
-            numbers = map(float, supported_digits(*row.metrics[name].numbers))
+            numbers = map(Decimal, supported_digits(*row.metrics[name].numbers))  # A float would drop trailing zeros.
             estimate = dict(zip(("value", "lower", "upper"), numbers, strict=True))
             lines.append(fields_of(row, "metrics") | {"metric": metric_title(name, classes), **estimate})
     return lines

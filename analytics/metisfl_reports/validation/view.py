@@ -6,10 +6,9 @@ from collections.abc import Iterator, Sequence
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
 from metisfl.api.views import Block, CalibrationPlot, DecisionCurve, ForestPlot, ForestRow, Note, ResultView
-from metisfl.display.intervals import interval_text, metric_title
+from metisfl.display.intervals import interval_text, metric_title, verdict
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
-from metisfl.metrics.paired import verdict
-from metisfl.text import plural
+from metisfl.text import plural, site_names
 from metisfl_analyses.presenting import table, with_counts
 
 _ORDER = ("auc", SLOPE, OBSERVED_EXPECTED, "accuracy", "recall", "specificity", "precision", "f1", "rmse", "mae", "r2")
@@ -30,7 +29,17 @@ def view_of(document: ValidationDocument) -> ResultView:
     events = document.overall.events if document.overall else None
     counts = {"example": document.examples, "person": document.persons, "event": events, "site": document.site_count}
     heading = with_counts(f"the result on the held-out examples of the {document.source.lower()}", **counts)
-    return ResultView(heading=heading, blocks=list(_blocks(document)))
+    return ResultView(heading=heading, blocks=list(_blocks(with_site_labels(document))))
+
+
+def with_site_labels(document: ValidationDocument) -> ValidationDocument:
+    """Label the rows of the learners as a paper names their sites."""
+    names = site_names({row.label for row in (*document.sites, *document.gains)})
+    sites, gains = (
+        [row.model_copy(update={"label": names[row.label]}) for row in rows]
+        for rows in (document.sites, document.gains)
+    )
+    return document.model_copy(update={"sites": sites, "gains": gains})
 
 
 def metric_names(rows: Sequence[ValidationRow]) -> list[str]:

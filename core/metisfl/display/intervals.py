@@ -7,18 +7,32 @@ from collections.abc import Sequence
 
 from metisfl.display.formatting import number
 
+_LOWER_IS_BETTER = frozenset({"rmse", "log_loss"})
+
 
 def supported_digits(value: float, lower: float, upper: float) -> list[str]:
     """Return the three numbers as texts. The last digit is between a fifth and a fiftieth of the interval's width."""
     if not 0 < upper - lower < math.inf:
         return [number(each) for each in (value, lower, upper)]
-    decimals = 1 - math.floor(math.log10(2 * (upper - lower)))
+    # Published limits are already rounded, and must gain no digit because 0.83 - 0.78 is slightly below 0.05.
+    decimals = 1 - math.floor(math.log10(2 * (upper - lower)) + 1e-9)
     return [f"{round(each, decimals) + 0.0:.{max(decimals, 0)}f}" for each in (value, lower, upper)]
 
 
 def interval_text(value: float, lower: float, upper: float) -> str:
     """Return a text such as "0.80 (0.72 to 0.87)"."""
     return "{} ({} to {})".format(*supported_digits(value, lower, upper))
+
+
+def verdict(name: str, lower: float, upper: float) -> str:
+    """Say whether the first model is better, given the interval of a difference in the metric `name`.
+
+    The word follows the limits as they are shown, because a publication has only those.
+    """
+    _, lower, upper = map(float, supported_digits(0, lower, upper))
+    if lower <= 0 <= upper:
+        return "cannot tell"
+    return "better" if (upper < 0) == (name in _LOWER_IS_BETTER) else "worse"
 
 
 def metric_title(name: str, classes: Sequence[str] = ()) -> str:

@@ -15,8 +15,6 @@ from numpy.typing import NDArray
 from metisfl.metrics.intervals import Interval, mean_interval
 from metisfl.metrics.validation import Floats, Outcomes
 
-LOWER_IS_BETTER = frozenset({"rmse", "log_loss"})
-
 
 def pseudo_values(outcomes: Outcomes) -> dict[str, Floats]:
     """Return those of `rmse`, or of `auc`, `log_loss` and `accuracy` as far as they are defined, in this order."""
@@ -51,10 +49,3 @@ def differences(one: Mapping[str, Floats], other: Mapping[str, Floats], persons:
     common = [name for name in one if name in other and one[name].shape == other[name].shape]
     intervals = {name: mean_interval(one[name].astype(np.float64) - other[name], persons) for name in common}
     return {name: interval for name, interval in intervals.items() if interval and np.isfinite(interval).all()}
-
-
-def verdict(name: str, lower: float, upper: float) -> str:
-    """Say whether the first model is better, given the interval of a difference in the metric `name`."""
-    if lower <= 0 <= upper:
-        return "cannot tell"
-    return "better" if (upper < 0) == (name in LOWER_IS_BETTER) else "worse"

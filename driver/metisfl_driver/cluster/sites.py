@@ -113,7 +113,7 @@ def _site_cell(site: ValidationRow | None, metrics: dict[str, float], name: str)
     if site is None or name not in metrics:
         return _cell(metrics, name)
     estimate = site.metrics.get(name)
-    if not site.metrics or (estimate is None and name in OF_CELLS):
+    if not site.metrics or (estimate is None and name in OF_CELLS | {"auc"}):
         return f"≈{number(metrics[name], 2)}"
     is_same = estimate is not None and math.isclose(estimate.value, metrics[name], rel_tol=1e-4, abs_tol=1e-6)
     return interval_text(*estimate.numbers) if estimate and is_same else _cell(metrics, name)

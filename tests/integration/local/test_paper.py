@@ -68,11 +68,13 @@ def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_
     assert (overall.lower["auc"], overall.upper["auc"]) == pytest.approx((lower, upper), abs=0.005)
     assert {"calibration_slope", "observed_expected", "specificity"} <= set(overall.index)
     assert set(pd.read_csv(paper / "validation_subgroups.csv").label) == {"f", "m"}
-    assert set(pd.read_csv(paper / "validation_gains.csv").label) == {f"{site}-0" for site in SITES}
+    assert set(pd.read_csv(paper / "validation_gains.csv").label) == set(SITES)
+    assert ">north<" in (paper / "validation_sites.svg").read_text()
     for figure in ("calibration", "decision", "sites", "subgroups"):
         assert ElementTree.fromstring((paper / f"validation_{figure}.svg").read_text()).findall("{*}polyline")
     methods = (paper / "methods.txt").read_text()
-    assert all(words in methods for words in ("for 2 rounds", "formed by sex", "DeLong", "paired differences"))
+    assert all(words in methods for words in ("for 2 rounds", "formed by sex", "DeLong", "At 3 training sites"))
+    assert "unweighted mean" not in methods
     assert "learning rate 0.3" in methods
     assert not any(words in methods for words in ("secure aggregation", "gradients", "planned"))
 

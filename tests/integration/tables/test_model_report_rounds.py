@@ -8,9 +8,9 @@ import pytest
 from sklearn.metrics import roc_auc_score
 
 from metisfl.sites.ledger import read_ledger
+from metisfl.text import site_names
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_cli.ledger_text import ledger_lines
-from metisfl_controller.rounds.values.names import site_names
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.rules import PolicyError

@@ -13,9 +13,9 @@ from sklearn.preprocessing import scale
 from statsmodels.stats.meta_analysis import combine_effects
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
-from metisfl.display.intervals import interval_text
+from metisfl.display.intervals import interval_text, verdict
 from metisfl.metrics.intervals import Estimator, student_quantile
-from metisfl.metrics.paired import differences, pseudo_values, verdict
+from metisfl.metrics.paired import differences, pseudo_values
 from metisfl.metrics.validation import Outcomes, added, validation_sums
 from metisfl_reports.page.comparison import Spread, spread_with_interval
 from metisfl_reports.validation.building import validation_of
@@ -178,6 +178,7 @@ def test_a_paired_gain_is_delongs_test_and_the_paired_t_test():
     assert gains["log_loss"][1:3] == pytest.approx(stats.ttest_rel(*losses).confidence_interval())
     assert {verdict(name, *gain[1:3]) for name, gain in gains.items()} == {"better"}
     assert (verdict("auc", -0.1, 0.1), verdict("rmse", 0.1, 0.2)) == ("cannot tell", "worse")
+    assert verdict("auc", 0.003, 0.083) == verdict("auc", 0.00, 0.08) == "cannot tell"
 
 
 def test_left_out_sites_are_pooled_as_by_statsmodels():
@@ -212,5 +213,6 @@ def test_the_method_of_leaving_out_names_what_was_pooled(count):
 def test_no_more_digits_are_printed_than_the_interval_supports():
     assert interval_text(0.7991, 0.7213, 0.8688) == "0.80 (0.72 to 0.87)"
     assert interval_text(0.7991, 0.7913, 0.8068) == "0.799 (0.791 to 0.807)"
+    assert interval_text(0.80, 0.78, 0.83) == interval_text(0.804, 0.776, 0.828) == "0.80 (0.78 to 0.83)"
     assert interval_text(137_412, 121_003, 155_870) == "137000 (121000 to 156000)"
     assert spread_with_interval(Spread.of([0.79, 0.81]), (0.7213, 0.8688)) == "0.80 ± 0.01 (0.72 to 0.87)"

@@ -25,7 +25,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import analyses_json
-from metisfl.text import listed, plural, shortened
+from metisfl.text import listed, plural, shortened, site_names
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.sums import SumError, Summands
 from metisfl_analyses.runner import AnalysisRunner, covering_curves, small_differences, with_site_names
@@ -34,7 +34,7 @@ from metisfl_controller.conductor.learners import task_messages
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
 from metisfl_controller.conductor.tables.sums.rounds import Quorum
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.values.names import by_number, site_names
+from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.registry import Learner
 from metisfl_controller.state.statistics import StoredSum
 

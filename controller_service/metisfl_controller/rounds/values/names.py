@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 
 from metisfl.text import listed, shortened
@@ -20,12 +19,6 @@ def by_number(learners: Iterable[str]) -> list[str]:
 def group_of(learner: str) -> str:
     """Return the group of a learner: `silo-a` for `silo-a-2`."""
     return learner.rpartition("-")[0]
-
-
-def site_names(learners: Collection[str]) -> dict[str, str]:
-    """Return the name that results show for each learner: `north` for `north-0`, if its group has no other one."""
-    sizes = Counter(map(group_of, learners))
-    return {learner: learner.removesuffix("-0") if sizes[group_of(learner)] == 1 else learner for learner in learners}
 
 
 def failures_in_words(failures: Mapping[str, str]) -> str:

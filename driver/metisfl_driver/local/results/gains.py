@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from metisfl.api.documents import ValidationRow
-from metisfl.metrics.paired import verdict
+from metisfl.display.intervals import verdict
 from metisfl.sites.gains import paired_gains
 from metisfl.spec.best import baseline_criterion
 from metisfl.text import listed, plural

@@ -66,9 +66,9 @@ def _examples(validation: ValidationDocument, planned_subgroups: list[str]) -> I
     kind = "took no part in the training" if validation.source == "Evaluators" else "held them out"
     yield f"It was evaluated on {examples} at {plural(validation.site_count, 'site')} that {kind}."
     if columns := list(dict.fromkeys(str(row.column) for row in validation.subgroups)):
-        yield f"Subgroups were formed by {listed(columns, len(columns))}."
+        yield f"There, subgroups were formed by {listed(columns, len(columns))}."
     if withheld := [column for column in planned_subgroups if column not in columns]:
-        yield f"Subgroups by {listed(withheld, len(withheld))} were planned, but could not be reported."
+        yield f"Subgroups by {listed(withheld, len(withheld))} were planned, but could not be reported there."
 
 
 def _statistics(validations: list[ValidationDocument]) -> Iterator[str]:
@@ -83,6 +83,11 @@ def _statistics(validations: list[ValidationDocument]) -> Iterator[str]:
         yield "Those of proportions were computed on the logit scale, and the most probable class was predicted."
     if "auc" in names:
         yield f"The AUC has {'Obuchowski' if unit == 'person' else 'DeLong'}'s variance, also on the logit scale."
+    if any(len(each.classes) > 2 for each in validations) and names - {"accuracy"}:
+        yield (
+            "Each class was compared with all others. Apart from the accuracy and the log loss, a metric of all "
+            "classes is the unweighted mean of theirs, and its variance includes their covariances."
+        )
     if SLOPE in names:
         yield "The calibration slope is that of a logistic regression of the outcome on the logit of the risk."
     if OBSERVED_EXPECTED in names:
@@ -91,10 +96,10 @@ def _statistics(validations: list[ValidationDocument]) -> Iterator[str]:
         yield "The intervals of the RMSE, the MAE and 1 - R² were computed on the log scale."
     if any(each.net_benefits for each in validations):
         yield "Clinical utility was assessed by the net benefit in a decision curve."
-    if any(each.gains for each in validations):
+    if compared := sum(bool(row.metrics) for each in validations for row in each.gains):
         yield (
-            "Each site compared the model with one trained on its own data alone, by paired differences; that model's "
-            "round was chosen on the same examples, which favours it."
+            f"At {plural(compared, 'training site')}, the model was compared with one trained on that site's data "
+            "alone, by paired differences; that model's round was chosen on the same examples, which favours it."
         )
     least = max(each.min_count for each in validations)
     yield f"Results were merged or withheld where they would have revealed a count below {least}."

@@ -1,0 +1,40 @@
+"""What the files of a paper and `status --sites` make of a validation."""
+
+from metisfl.api.documents import ValidationDocument, ValidationRow
+from metisfl.api.statistics import StatisticsDocument
+from metisfl.metrics.intervals import Interval
+from metisfl_driver.cluster.sites import _site_cell
+from metisfl_driver.local.results.methods import _statistics
+from metisfl_reports.publication.fields import with_rounded_numbers
+from metisfl_reports.publication.validation import published_validation
+from metisfl_reports.result_files.validation import validation_files
+
+INTERVAL = Interval(0.804, 0.776, 0.828, 0.08)
+
+
+def validation(*learners, classes=("a", "b")):
+    sites = [ValidationRow.of(learner, 400, 100, {"auc": INTERVAL}) for learner in learners]
+    counts = {"examples": 400 * len(sites), "site_count": len(sites), "min_count": 11}
+    return ValidationDocument(source="Learners", has_persons=False, classes=list(classes), sites=sites, **counts)
+
+
+def test_files_name_sites_and_keep_exactly_the_supported_digits():
+    files = validation_files(published_validation(validation("ward-0-0", "south-0", "south-1")))
+    lines = files["validation_sites.csv"].splitlines()[1:]
+    assert lines == [f'"{site}",400,100,"auc",0.80,0.78,0.83,True' for site in ("ward-0", "south-0", "south-1")]
+    assert all(text in files["validation_sites.svg"] for text in (">ward-0<", "0.80 (0.78 to 0.83)"))
+
+
+def test_the_method_says_how_more_than_two_classes_are_averaged():
+    assert "unweighted mean" in " ".join(_statistics([validation("north-0", classes="abc")]))
+
+
+def test_an_auc_whose_interval_a_site_withholds_for_a_rare_class_is_marked():
+    site = ValidationRow.of("north-0", 127, None, {"accuracy": INTERVAL})
+    assert _site_cell(site, {"auc": 0.8572}, "auc") == "≈0.86"
+
+
+def test_statistics_are_published_without_what_only_learners_get():
+    statistics = StatisticsDocument(learners=3, rows=900, min_count=11, columns=[])
+    for_learners = statistics.model_copy(update={"indicators": [0], "measured": {"age": (63.1, 10.6)}})
+    assert with_rounded_numbers(for_learners) == statistics
