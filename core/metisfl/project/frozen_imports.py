@@ -1,7 +1,7 @@
 """The `sitecustomize` of a local run's processes. They import a study's frozen modules under the project's own paths.
 
 So `__file__` and tracebacks name the project, and what the code writes there is never anywhere else. Other files cannot
-be replaced for every library, so reading a listed file that has changed is an error.
+be replaced for every library, so reading a listed file that has changed is an error. So is `exec` of a changed source.
 
 Python runs a copy of this file at its start, also for a script or a spawned worker. That may be another Python
 without MetisFL, and the user's modules may shadow the standard library, so it imports little.
@@ -29,15 +29,13 @@ CONTENTS = "contents.marshal"
 def _install(contents: dict[str, bytes]) -> None:
     names = set(map(os.path.basename, contents))
     get_code, open_code = SourceFileLoader.get_code, io.open_code
+    edited_sources: dict[tuple[bytes, ...], str] = {}  # The paths of those that were opened, by today's lines.
 
     def frozen(path: str) -> bytes | None:
         return contents.get(os.path.realpath(path)) if os.path.basename(path) in names else None
 
     def has_changed(path: str) -> bool:
-        if (content := frozen(path)) is None:
-            return False
-        with open(os.fsencode(path), "rb") as file:  # The audit hook ignores a path of bytes.
-            return file.read() != content
+        return (content := frozen(path)) is not None and _read(path) != content
 
     def frozen_code(loader: SourceFileLoader, name: str) -> CodeType | None:
         source = frozen(loader.path)
@@ -50,11 +48,15 @@ def _install(contents: dict[str, bytes]) -> None:
     def audit(event: str, arguments: tuple[Any, ...]) -> None:
         if event == "open" and isinstance(arguments[0], (str, os.PathLike)):
             path = os.fsdecode(arguments[0])
-            if not path.endswith(".py") and not arguments[2] & (os.O_WRONLY | os.O_CREAT) and has_changed(path):
-                raise RuntimeError(
-                    f"{path} has changed since the run started, and the run keeps the earlier content; "
-                    "undo the change or keep it, and resume the run"
-                )
+            if not arguments[2] & (os.O_WRONLY | os.O_CREAT) and has_changed(path):
+                if not path.endswith(".py"):
+                    raise _changed(path)
+                # A source may be copied or shown, as long as it does not run.
+                edited_sources[tuple(_read(path).splitlines())] = path
+        elif event == "compile" and edited_sources and isinstance(arguments[0], bytes):
+            edited = edited_sources.get(tuple(arguments[0].splitlines()))
+            if edited and arguments[1] != "<unknown>":  # That is ast.parse, which runs nothing.
+                raise _changed(edited)
         elif event == "cpython.run_file" and has_changed(arguments[0]):
             # The interpreter reads its script without a loader.
             main = sys.modules["__main__"]
@@ -64,8 +66,22 @@ def _install(contents: dict[str, bytes]) -> None:
 
     SourceFileLoader.get_code = frozen_code  # type: ignore[method-assign, assignment]
     io.open_code = open_frozen  # A spawned worker reads the script with this.
-    if frozen(sys.argv[0]) or any(not name.endswith(".py") for name in names):
+    if frozen(sys.argv[0]) or any(
+        not path.endswith(".py") or b"exec(" in content for path, content in contents.items()
+    ):
         sys.addaudithook(audit)
+
+
+def _read(path: str) -> bytes:
+    with open(os.fsencode(path), "rb") as file:  # The audit hook ignores a path of bytes.
+        return file.read()
+
+
+def _changed(path: str) -> RuntimeError:
+    return RuntimeError(
+        f"{path} has changed since the run started, and the run keeps the earlier content; "
+        "undo the change or keep it, and resume the run"
+    )
 
 
 def _compiled(source: bytes, path: str) -> CodeType:

@@ -67,6 +67,19 @@ def test_an_edited_listed_file_cannot_be_read(run, read):
     assert "net.yaml has changed since the run started" in run(f"import pathlib; {read}", {"net.yaml": "a: 2"})
 
 
+@pytest.mark.parametrize("source", ["open('lab/net.py').read()", "compile(open('lab/net.py').read(), 'x', 'exec')"])
+def test_settings_in_an_edited_python_file_cannot_be_executed(run, source):
+    assert "lab/net.py has changed since the run started" in run(f"exec({source})", {"lab/net.py": "rate = 2\r\n"})
+
+
+def test_an_edited_source_can_be_copied_and_parsed_and_an_unchanged_one_executed(run):
+    script = (
+        "import ast, shutil; shutil.copy(__file__, 'backup.py'); ast.parse(open(__file__).read())\n"
+        "exec(open('lab/net.py').read()); print(fail.__name__)"
+    )
+    assert run(script, {"train.py": EDITED}) == "fail\n"
+
+
 def test_a_listed_file_that_is_saved_again_and_another_of_its_name_can_be_read(run):
     script = "print(open('net.yaml').read(), open('lab/net.yaml').read())"
     assert run(script, {"net.yaml": "a: 1", "lab/net.yaml": "a: 2"}) == "a: 1 a: 2\n"
