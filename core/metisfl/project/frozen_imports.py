@@ -89,6 +89,12 @@ def _compiled(source: bytes, path: str) -> CodeType:
     import linecache
     from importlib.util import decode_source
 
+    if b"numba" in source and _read(path) != source:
+        # Numba knows its cached code by the date of today's file, so later programs would run the frozen functions.
+        os.environ["NUMBA_CACHE_DIR"] = cache = f"{os.path.dirname(__file__)}/numba"
+        if config := sys.modules.get("numba.core.config"):
+            vars(config)["CACHE_DIR"] = cache
+
     code = compile(source, path, "exec", dont_inherit=True)
     linecache.cache[path] = (len(source), None, io.StringIO(decode_source(source)).readlines(), path)
     return code

@@ -85,5 +85,12 @@ def test_a_listed_file_that_is_saved_again_and_another_of_its_name_can_be_read(r
     assert run(script, {"net.yaml": "a: 1", "lab/net.yaml": "a: 2"}) == "a: 1 a: 2\n"
 
 
+def test_numba_does_not_cache_a_frozen_function_for_the_edited_file(run, tmp_path, monkeypatch):
+    monkeypatch.delenv("NUMBA_CACHE_DIR", raising=False)
+    script = "import numba\n@numba.njit(cache=True)\ndef rate(): return 1\nprint(rate())"
+    assert run(script, {"train.py": script.replace("1", "2")}) == "1\n"
+    assert subprocess.check_output([sys.executable, "train.py"], cwd=tmp_path, text=True) == "2\n"
+
+
 def test_the_users_sitecustomize_still_runs(run, tmp_path):
     assert run("", {"lab/sitecustomize.py": "print('mine')"}, path=[tmp_path / "lab"]) == "mine\n"
