@@ -20,7 +20,9 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.formatting import number
 from metisfl.spec.table import Scaling
 from metisfl.tables.preparation import Columns, Preparation
-from metisfl.text import plural
+from metisfl.text import listed, plural
+
+_DESCRIBED_COLUMNS = 3  # In a wide table, one odd row can be far in thousands of columns.
 
 # These distances are in standard deviations.
 _SHIFTED = 5
@@ -106,11 +108,12 @@ class FarInputs:
                     self._first.setdefault((name, is_far), f"{values[chosen][0]:g} in row {row_numbers[chosen][0]}")
 
     def findings(self) -> Iterator[str]:
-        """Yield a sentence for each column with far values."""
+        """Yield a sentence for each of the first columns with far values, and one for all further ones."""
+        sentences: dict[str, str] = {}
         for name, (mean, deviation) in self._moments.items():
             is_shifted = self._shifted[name] >= max(_SHIFTED_VALUES, _SHIFTED_SHARE * self._present[name])
             if count := self._shifted[name] if is_shifted else self._far[name]:
-                yield (
+                sentences[name] = (
                     f"column '{name}' is far outside the training data in {plural(count, 'row')}, such as "
                     f"{self._first[name, not is_shifted]} (training had a mean of {number(mean)} and a deviation of "
                     f"{number(deviation)}); these predictions are unreliable. A common cause is another unit, or a "
@@ -119,8 +122,11 @@ class FarInputs:
             elif (count := self._nonzero[name]) >= _SMALL_VALUES and self._sizes[name] / count < _SMALL_SHARE * abs(
                 mean
             ):
-                yield (
+                sentences[name] = (
                     f"column '{name}' is far smaller than in the training data: its mean size is "
                     f"{number(self._sizes[name] / count)} in {count} rows, and training had a mean of {number(mean)}; "
                     "check the unit"
                 )
+        yield from list(sentences.values())[:_DESCRIBED_COLUMNS]
+        if further := [repr(name) for name in sentences][_DESCRIBED_COLUMNS:]:
+            yield f"values are also far from the training data in {listed(further)}"

@@ -384,6 +384,16 @@ def test_new_rows_of_skewed_columns_are_not_far():
     assert list(far.findings()) == []
 
 
+def test_a_row_that_is_far_in_many_columns_gets_few_warnings():
+    genes = [f"gene{number}" for number in range(2000)]
+    far = FarInputs(dict.fromkeys(genes, Moments(8, 1)))
+    far.add(dict.fromkeys(genes, np.array([8.0, 256.0])), np.array([2, 3]))
+    *described, rest = far.findings()
+    assert [sentence.split("'")[1] for sentence in described] == genes[:3]
+    assert "in 'gene3', 'gene4'" in rest
+    assert rest.endswith("'gene12' and 1987 more")
+
+
 @pytest.mark.parametrize("labels", [[0, 1], [False, True], ["0", "1"], ["01", "02"], [0.5, 1.0]], ids=str)
 def test_predicted_classes_can_be_compared_with_the_frames(patients, labels):
     probabilities = classifier(list(map(str, labels)))(patients)
