@@ -434,6 +434,7 @@ async def test_a_constant_column_is_reported_and_shared_values_are_exact_quantil
         document, warnings = await get("statistics"), (await get("federation"))["warnings"]
     (warning,) = (each for each in warnings if each["reason"] != "ValuesMerged")
     assert len(warnings) == 1 + bool(spec)
+    assert ("training scales it coarsely" in str(warnings)) == bool(spec)
     # With masks, a reader could subtract the constant, and have the sums of two sites.
     assert document["columns"][1].get("quantiles", {}).get("25") == (None if spec else 0.7)
     assert (warning["reason"], warning["learner"]) == ("ColumnConstant", "site-1")
@@ -450,6 +451,7 @@ async def test_a_value_of_one_site_is_merged_unless_the_site_consents(tmp_path, 
     values = [each["values"] for each in document["columns"][2]["categories"]]
     assert values == ([["0"], ["1"]] if consents else [["0", "1"]])
     assert ("ValuesMerged" in [each["reason"] for each in warnings]) != consents
+    assert "training" not in str(warnings)  # Only a number is scaled.
 
 
 async def test_one_patient_with_another_value_is_merged_without_a_warning(tmp_path):

@@ -193,11 +193,13 @@ class Statistics(SumsHost[Question]):
         total = await self._total(question)
         rare_values = question.of_few_sites(self.table, total, minimum)
         if names := _columns_to_warn_of(self.table, rare_values):
+            effect = "merge these with others"
+            if any(column.values is None and column.name in names for column in self.table.columns):
+                effect += ", or have only the magnitude of a numeric column, so that training scales it coarsely"
             self._committed.warnings.add(
                 WarningReason.VALUES_MERGED,
                 f"fewer than minContributors ({minimum}) sites have some values of "
-                f"{listed([repr(name) for name in names])}, so the statistics merge these with others, or have "
-                "only the magnitude of a numeric column, which also makes its scaling for training coarse; these sites "
+                f"{listed([repr(name) for name in names])}, so the statistics {effect}; these sites "
                 "can consent with showOwnSums in their policies",
             )
         return rare_values, question.missing_at_few_sites(self.table, total, minimum)
