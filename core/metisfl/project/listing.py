@@ -82,6 +82,9 @@ class Listing:
             with suppress(OSError):  # The learners cannot read it either.
                 if file_rules.is_not_needed(path) or _is_data(path, root, self.data):
                     continue
+                # Libraries look into these files, but only a Flower app has its settings there.
+                if file_rules.describes_packages(path) and b"tool.flwr.app" not in path.read_bytes():
+                    continue
                 may_be_of_model = path.suffix.lower() in SETTINGS_SUFFIXES or path.stat().st_size <= MAX_SETTINGS_BYTES
                 is_given_as_data = reason is not Reason.NOT_LISTED and not in_parameters.isdisjoint(
                     [path, *path.parents]

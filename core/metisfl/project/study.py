@@ -17,7 +17,7 @@ from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
 
 from metisfl import workspace
-from metisfl.project.file_rules import MAX_BYTES, SETTINGS_SUFFIXES, Reason, describes_packages, has_secret
+from metisfl.project.file_rules import MAX_BYTES, SETTINGS_SUFFIXES, Reason, has_secret
 from metisfl.project.listing import Listing
 from metisfl.project.records import looks_like_records
 from metisfl.spec import FederationSpec
@@ -125,8 +125,9 @@ class Study:
         if left_out := [f"{name} ({reason})" for name, reason in reasons.items() if name not in self.files]:
             yield f"note: the run keeps no copy of {listed(left_out)}"
         # A learner's class reports which files it reads, but a script runs in processes of its own.
-        settings = (name for name in self.unlisted if name.endswith(SETTINGS_SUFFIXES))
-        if self.spec.learner.command and (names := [name for name in settings if not describes_packages(Path(name))]):
+        if self.spec.learner.command and (
+            names := [name for name in self.unlisted if name.endswith(SETTINGS_SUFFIXES)]
+        ):
             yield f"note: the run keeps no copy of {listed(names)}; list those that the model needs in learner.files"
 
     @cached_property
