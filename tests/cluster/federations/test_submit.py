@@ -58,7 +58,7 @@ def test_pods_run_the_project_with_the_versions_of_its_submission(
     """The pods' index has newer versions than this machine's."""
     folder, here, there = tmp_path / "clinic", tmp_path / "here", tmp_path / "there"
     files = {
-        "federation.yaml": FEDERATION,
+        "federation.yaml": FEDERATION.replace('"learner:Clinic"', '"learner:Clinic", files: [settings.json]'),
         "learner.py": LEARNER,
         "clinic/models/tiny.py": Path(__file__).with_name("tiny.py").read_text(),
         "settings.json": '{"step": 5}',
