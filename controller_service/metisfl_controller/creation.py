@@ -68,10 +68,9 @@ async def create_conductor(
     aggregation = federation.spec.aggregation
     if settings.frozen_code is not None:
         code = CodeFiles.model_validate_json(settings.frozen_code.read_bytes())
+        notes: list[str] = []  # The command that froze the code has shown them.
     else:
         code, notes = kept_from(federation.spec, settings.code_folders)
-        for note in notes:
-            log.info("%s", note)
     # The store is opened first, because that may fail, and the later steps start threads.
     store = Store(
         directory=settings.state_dir,
@@ -88,6 +87,8 @@ async def create_conductor(
         source_sha256=settings.source_sha256,
         code=code,
     )
+    for note in notes:
+        log.info("%s", note)
     if store.lost:
         log.warning("the files of model versions %s are missing", ", ".join(map(str, store.lost)))
     # Temporary files are only removed now that the store's lock excludes other controllers that could write them.
