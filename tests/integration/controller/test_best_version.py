@@ -100,7 +100,9 @@ async def test_the_result_has_its_own_figures_and_evaluators_keep_their_counts(t
     assert of_learners(found["confusionMatrices"])["counts"] == [[15, 5], [5, 15]]
     assert (of_learners(result["rocCurves"])["auc"], of_learners(found["rocCurves"])["auc"]) == (1, 0.75)
     assert of_learners(result["calibrationCurves"])["error"] == pytest.approx(0.1)
-    assert {each["version"] for figures in result.values() if isinstance(figures, list) for each in figures} == {2}
+    # A validation has no version of its own, because only the result has one.
+    lists = [figures for name, figures in result.items() if isinstance(figures, list) and name != "validations"]
+    assert {each["version"] for figures in lists for each in figures} == {2}
 
     async with controller(tmp_path, made) as addresses:
         restarted = (await get(addresses, "/v1/federation")).json()
