@@ -96,6 +96,8 @@ def show(browser: Browser, tmp_path: Path) -> Shown:
 
 
 def test_the_page_is_quiet_and_asks_for_nothing_but_itself(browser: Browser, report: Path) -> None:
+    browser.show("about:blank")  # An earlier test's live page would go on asking its server, which has ended.
+    browser.complaints()
     browser.requested()
     browser.show(report, 1280, "light")
     assert browser.run("return document.title") == "digits: complete"
