@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum, auto
+from operator import attrgetter
 from typing import NamedTuple
 
 from metisfl.spec import FederationSpec
@@ -207,7 +208,8 @@ class ModelWeights:
                 yield _Update(learner, due_weight=weight, weight=weight, scale=1.0)
             return
 
-        tasks = sorted(map(TaskId.parse, record.tasks), key=lambda task: (task.base_version, task.attempt))
+        # The order must not depend on the order of arrival, which a restart forgets.
+        tasks = sorted(map(TaskId.parse, record.tasks), key=attrgetter("base_version", "attempt", "learner"))
         updates_per_learner = Counter(task.learner for task in tasks)
         for task in tasks:
             # The report of a learner with several updates has the sum of their batches.
