@@ -3,18 +3,16 @@ that outlive what opened them."""
 
 from __future__ import annotations
 
-import asyncio
 import sqlite3
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
 import grpc
-import httpx
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
@@ -141,8 +139,10 @@ async def test_who_loses_its_place_is_shut_out_at_once(secured: Callable[..., An
 async def test_a_revocation_that_cannot_be_kept_stops_the_controller(
     secured: Callable[..., Any],  # noqa: F811
     tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     """It takes effect when the controller starts again, and is not forgotten by one that goes on."""
+    caplog.set_level("INFO", "metisfl.controller")
 
     async def runs() -> None:
         async with secured() as site:
@@ -152,11 +152,11 @@ async def test_a_revocation_that_cannot_be_kept_stops_the_controller(
             async with refused(grpc.StatusCode.UNAVAILABLE, "no such table"):
                 await site.enrol(1)
             edit(tmp_path, security={"tls": {"mode": "Auto"}, "revoked": ["a-0"]})
-            with suppress(httpx.HTTPError):
-                await until(site.table.status, accept=lambda status: not status)
+            # A request that arrives while the server closes gets no answer until the process ends, so none is made.
+            await until(lambda: "stopping" in caplog.messages)
 
     with pytest.raises(StateError, match="no such table"):
-        await asyncio.wait_for(runs(), HANG_SECONDS)
+        await runs()
 
 
 async def test_a_clock_that_is_behind_is_told_of(served: Callable[..., Any], tmp_path: Path) -> None:
