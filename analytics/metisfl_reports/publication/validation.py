@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
 from metisfl.disclosure.counts import rounded_count
-from metisfl.display.intervals import supported_digits
+from metisfl.display.intervals import supported_fields
 from metisfl.metrics.intervals import OF_CELLS
 
 _OF_COUNTS = OF_CELLS | {"accuracy"}
@@ -44,9 +44,6 @@ def published_site(row: ValidationRow) -> ValidationRow:
 
 
 def _rounded(row: ValidationRow, without: Collection[str]) -> ValidationRow:
-    metrics = {}
-    for name, estimate in row.metrics.items():
-        if name not in without:
-            value, lower, upper = map(float, supported_digits(*estimate.numbers))
-            metrics[name] = Estimate(value=value, lower=lower, upper=upper, error=float(f"{estimate.error:.2g}"))
+    shown = {name: estimate for name, estimate in row.metrics.items() if name not in without}
+    metrics = {name: Estimate(**supported_fields(*each.numbers, each.error)) for name, each in shown.items()}
     return row.model_copy(update={"metrics": metrics})

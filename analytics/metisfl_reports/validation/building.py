@@ -10,7 +10,7 @@ import numpy as np
 from metisfl.api.documents import CalibrationBin, MetricValue, NetBenefit, ValidationDocument, ValidationRow
 from metisfl.disclosure.counts import is_small
 from metisfl.metrics.intervals import OF_CELLS, Estimator, Interval
-from metisfl.metrics.validation import RISKS, THRESHOLDS, Floats, ValidationSums
+from metisfl.metrics.validation import RISKS, THRESHOLDS, Floats, Grouping, ValidationSums
 from metisfl_reports.validation.subgroups import Values, subgroup_rows
 
 _PREFERRED_THRESHOLDS = (0.5, 0.1, 0.2, 0.05, 0.3, 0.8, 0.02, 0.4, 0.7, 0.9, 0.6, 0.15, 0.01, 0.95)
@@ -21,11 +21,11 @@ def validation_of(
     document: ValidationDocument,
     sums: ValidationSums,
     values: Values = (),
-    groups: Sequence[Sequence[int]] = (),
+    grouping: Grouping = (),
     *,
     is_own_data: bool = False,
 ) -> ValidationDocument:
-    """Add to a document what follows from the total `sums`, which has subgroups for these `groups` of `values`.
+    """Add to a document what follows from the total `sums`, whose `values` are merged by `grouping`.
 
     A reader who `is_own_data` has the rows, and so gets the overall intervals also for a few events, and all metrics of
     each subgroup.
@@ -34,16 +34,14 @@ def validation_of(
     intervals = estimator.intervals(2 if is_own_data else document.min_count)
     if not intervals:
         note = f"there are no intervals, because fewer than {document.min_count} persons are in a class, or in all"
-        return document.model_copy(update={"notes": [*document.notes, note]})
+        return document.with_note(note)
 
-    subgroups, notes = subgroup_rows(sums, values, groups, document.min_count, is_own_data) if groups else ([], [])
+    subgroups, notes = subgroup_rows(sums, values, grouping, document.min_count, is_own_data)
     has_classes = estimator.fewest("classes") >= document.min_count
     bins = [_merged_bins(risks, document.min_count) for risks in sums.get(RISKS, ()) if has_classes]
     # If the predicted class has no threshold of its own, its cells could differ by a few from another threshold's.
     is_near_threshold = document.has_persons and len(bins) == 1 and 0.5 not in bins[0][0]
-    revealing = {"accuracy"} if estimator.fewest("answers") < document.min_count or is_near_threshold else set()
-    if estimator.fewest("cells") < document.min_count or is_near_threshold:
-        revealing |= OF_CELLS
+    revealing = OF_CELLS | {"accuracy"} if is_near_threshold else estimator.revealing(document.min_count)
     fields = {
         "overall": ValidationRow.of("all", estimator.examples, estimator.events, intervals),
         "persons": estimator.persons if document.has_persons else None,

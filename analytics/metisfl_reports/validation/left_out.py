@@ -65,7 +65,10 @@ def _on_scale(name: str, estimate: Estimate) -> tuple[float, float]:
     A share of 0 or 1 has no logit, and leaving it out would bias the mean. It counts as if half an example differed.
     """
     if estimate.error:
-        return scale_of(name).forward(estimate.value), estimate.error**2
+        # A site rounds its estimate, which may make it an end of the scale.
+        margin = (estimate.upper - estimate.lower) / 100
+        value = min(max(estimate.value, estimate.lower + margin), estimate.upper - margin)
+        return scale_of(name).forward(value), estimate.error**2
     examples = math.log(0.025) / math.log(1 - (estimate.upper - estimate.lower))
     return math.copysign(math.log(2 * examples + 1), estimate.value - 0.5), 2 + 1 / (examples + 0.5)
 

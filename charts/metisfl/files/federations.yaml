@@ -333,8 +333,8 @@ spec:
                     minItems: 1
                     type: array
                     description: Names of categories, such as sex, for whose values the result's metrics are also reported.
-                      They may be derived or auxiliary, and have up to 50 values in all. A site with a policy must allow this
-                      with subgroups.
+                      They may be derived or auxiliary, and have up to 50 values in all. An external site's policy must allow
+                      this with subgroups.
                   time:
                     description: Holds out the latest rows, so that the metrics describe a forecast. With person, only the
                       later rows of held-out persons and the earlier rows of the others are used. A site with a policy must

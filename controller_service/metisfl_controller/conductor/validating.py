@@ -2,12 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Set
 from dataclasses import dataclass
 from functools import partial
 
+import numpy as np
+
 from metisfl.api.documents import ValidationDocument
-from metisfl.metrics.validation import CROSSED, SITES, SUBGROUPS, Shapes, ValidationSums, added, with_merged_subgroups
+from metisfl.metrics.validation import (
+    MOMENTS,
+    PAIRS,
+    RISKS,
+    SCORES,
+    SITES,
+    SIZES,
+    SUBGROUPS,
+    Grouping,
+    ValidationSums,
+    shapes_of,
+    with_merged_subgroups,
+)
 from metisfl.secure_aggregation.roster import alias_of
 from metisfl.sites.floors import MIN_COUNT
 from metisfl.spec import FederationSpec
@@ -20,7 +34,7 @@ from metisfl_controller.conductor.masked_metrics import MaskedMetrics, NoTotalEr
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.validations import ValidationParts
 from metisfl_reports.validation.building import site_rows, validation_of
-from metisfl_reports.validation.subgroups import merged_by_sites
+from metisfl_reports.validation.subgroups import Values, merged_by_persons, merged_by_sites
 
 
 async def validate_result(version: int, spec: FederationSpec, committed: CommittedState, masked: MaskedMetrics) -> None:
@@ -57,65 +71,53 @@ class _Validation:
             classes=list(classes),
             sites=site_rows(parts.sites, parts.site_count),
         )
-        try:
-            sums = await self._overall()
-        except NoTotalError as error:
-            return document.model_copy(update={"notes": [f"the metrics of all sites have no intervals: {error}"]})
-
-        groups: list[list[int]] = []
         values = subgroup_values(table)
         try:
-            if values:
-                sums, groups = await self._with_subgroups(sums, values)
+            sums = await self._overall()
+            try:
+                of_subgroups, grouping = await self._subgroups(values, document.min_count)
+            except NoTotalError as error:
+                return validation_of(document.with_note(f"there are no subgroups: {error}"), sums)
+            return validation_of(document, {**sums, **of_subgroups}, values, grouping)
         except NoTotalError as error:
-            document = document.model_copy(update={"notes": [f"there are no subgroups: {error}"]})
-        try:
-            return validation_of(document, sums, values, groups)
+            return document.with_note(f"the metrics of all sites have no intervals: {error}")
         except (ValueError, LookupError, ArithmeticError) as error:  # A site's wrong sums must not cost the model.
-            return document.model_copy(update={"notes": [f"there are no intervals, as the sums are invalid: {error}"]})
+            return document.with_note(f"there are no intervals, as the sums are invalid: {error}")
 
     async def _overall(self) -> ValidationSums:
-        """Return the total without subgroups, but with the masked sites that have each. Raises NoTotalError."""
-        parts, offer = self.parts, self.parts.offer
-        if not offer.shapes:
-            sites = listed(parts.lacking, 3) or "a site"
-            needed = "a policy needs `intervals: true`, and `calibration` in `maskedMetrics`"
+        """Return the total without subgroups. Raises NoTotalError."""
+        if not self.parts.offer.shapes:
+            sites = listed(self.parts.lacking, 3) or "a site"
+            needed = "an external site needs a policy with `intervals: true`, and `calibration` in `maskedMetrics`"
             raise NoTotalError(f"{sites} offered no sums, or those of another model; {needed}")
-        shapes = {name: shape for name, shape in offer.shapes.items() if not name.startswith(SUBGROUPS)}
-        plain = {name: offer.sums[name] for name in shapes if offer.sums}
-        if not parts.keeping:
-            return plain
-        if self.source is MetricSource.EVALUATORS:
+        if self.parts.keeping and self.source is MetricSource.EVALUATORS:
             raise NoTotalError("evaluators have no masks, and not all sites allow metricDetails")
-        presence = {SITES: offer.shapes[SITES]} if SITES in offer.shapes else {}
-        total = await self._masked_total(shapes | presence)
-        return {**total, **(added([total, plain]) if plain else {})}
+        return await self._total({MOMENTS, SCORES, RISKS})
 
-    async def _with_subgroups(
-        self, overall: ValidationSums, values: list[tuple[str, str]]
-    ) -> tuple[ValidationSums, list[list[int]]]:
-        """Add the sums of subgroups, and return them with the values in each. Raises NoTotalError."""
-        offer = self.parts.offer
-        if offer.shapes.get(SITES) != [len(values)]:
+    async def _subgroups(self, values: Values, min_count: int) -> tuple[ValidationSums, Grouping]:
+        """Return the sums of subgroups, merged before anything but their sizes is read. Raises NoTotalError."""
+        if not values:
+            return {}, ()
+        if self.parts.offer.shapes.get(SITES) != [len(values)]:
             raise NoTotalError("a site offered no sums for them; a policy needs `subgroups: true`")
-        plain = {name: sums for name, sums in offer.sums.items() if name.startswith(SUBGROUPS)}
-        if not self.parts.keeping:
-            is_masked = self.spec.scheme.facts.masked and self.source is MetricSource.LEARNERS
-            groups = merged_by_sites(values, plain[SITES].tolist(), self.masked.least_sites if is_masked else 1)
-            return {**overall, **with_merged_subgroups(plain, groups)}, groups
+        sites = (await self._total({SITES}))[SITES]
+        if self.parts.keeping:  # The other learners' sums can be subtracted, so they hide no site.
+            sites = sites - self.parts.offer.sums.get(SITES, 0)
+        is_masked = self.spec.scheme.facts.masked and self.source is MetricSource.LEARNERS
+        grouping = merged_by_sites(values, sites, self.masked.least_sites if is_masked else 1)
+        grouping = merged_by_persons(grouping, (await self._total({SIZES}, grouping))[SIZES], min_count)
+        return await self._total({SUBGROUPS + MOMENTS, SUBGROUPS + SCORES, PAIRS}, grouping), grouping
 
-        groups = merged_by_sites(values, overall[SITES].tolist(), self.masked.least_sites)
-        shapes = {name: [len(groups), *shape[1:]] for name, shape in offer.shapes.items() if name.startswith(SUBGROUPS)}
-        shapes[CROSSED][1] = len(groups)
-        total = await self._masked_total(shapes, groups)
-        if plain:
-            plain = with_merged_subgroups(plain, groups)
-        return {**overall, **{name: sums + plain.get(name, 0) for name, sums in total.items()}}, groups
-
-    async def _masked_total(self, shapes: Shapes, groups: Sequence[list[int]] = ()) -> ValidationSums:
-        sites = set(self.parts.keeping)
-        question = ValidationQuestion(self.version, sorted(map(alias_of, sites)), shapes, groups)
+    async def _total(self, names: Set[str], grouping: Grouping = ()) -> ValidationSums:
+        """Return the total of those of these sums that all learners offer, merged by `grouping`."""
+        offer, sites = self.parts.offer, set(self.parts.keeping)
+        plain = {name: offer.sums.get(name, np.zeros(shape)) for name, shape in offer.shapes.items() if name in names}
+        plain = with_merged_subgroups(plain, grouping)
+        if not sites:
+            return plain
+        question = ValidationQuestion(self.version, sorted(map(alias_of, sites)), shapes_of(plain), grouping)
         try:
-            return await self.masked.total_of_result(self.version, self.spec, sites, question)
+            masked = await self.masked.total_of_result(self.version, self.spec, sites, question)
         except NoTotalError as error:
             raise NoTotalError(f"sites send their sums only in a masked total, and {error}") from error
+        return {name: plain[name] + masked[name] for name in plain}

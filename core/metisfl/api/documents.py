@@ -212,6 +212,9 @@ class ValidationDocument(_Document):
     gains: list[ValidationRow] = Field(default=[], description="In a local run: the result minus a local baseline")
     notes: list[str] = Field(default=[], description="What is missing, and why")
 
+    def with_note(self, note: str) -> ValidationDocument:
+        return self.model_copy(update={"notes": [*self.notes, note]})
+
 
 class WorkDocument(_Document):
     """An activity of a learner that takes long."""

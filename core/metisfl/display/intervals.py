@@ -19,6 +19,12 @@ def supported_digits(value: float, lower: float, upper: float) -> list[str]:
     return [f"{round(each, decimals) + 0.0:.{max(decimals, 0)}f}" for each in (value, lower, upper)]
 
 
+def supported_fields(value: float, lower: float, upper: float, error: float) -> dict[str, float]:
+    """Return the rounded fields of an estimate. From all their digits, the number of events could be computed."""
+    value, lower, upper = map(float, supported_digits(value, lower, upper))
+    return {"value": value, "lower": lower, "upper": upper, "error": float(f"{error:.2g}")}
+
+
 def interval_text(value: float, lower: float, upper: float) -> str:
     """Return a text such as "0.80 (0.72 to 0.87)"."""
     return "{} ({} to {})".format(*supported_digits(value, lower, upper))

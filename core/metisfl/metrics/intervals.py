@@ -66,6 +66,12 @@ class Interval(NamedTuple):
     """The standard error on the metric's scale. It is 0 for a share of exactly 0 or 1."""
 
 
+def extreme_interval(share: float, persons: float) -> Interval:
+    """Return the interval of Clopper and Pearson for a share of 0 or 1."""
+    bound = 0.025 ** (1 / persons)
+    return Interval(1.0, bound, 1.0, 0.0) if share > 0.5 else Interval(0.0, 0.0, 1 - bound, 0.0)
+
+
 def student_quantile(freedom: float) -> float:
     """Return the 97.5 % quantile of Student's t for any degrees of freedom (Abramowitz and Stegun, 26.7.5)."""
     return 1.959964 + 2.372272 / freedom + 2.822499 / freedom**2 + 2.555850 / freedom**3 + 1.589534 / freedom**4
@@ -124,6 +130,11 @@ class Estimator:
                 parts += [found, actual - found, predicted - found, self._row - actual - predicted + found]
         return min((round(self._effective(part), 6) for part in parts if self._total(part) > 0.5), default=0)
 
+    def revealing(self, min_count: int) -> frozenset[str]:
+        """Return the metrics from which a count of fewer than `min_count` persons follows."""
+        names = OF_CELLS if self.fewest("cells") < min_count else frozenset()
+        return names | {"accuracy"} if self.fewest("answers") < min_count else names
+
     def intervals(self, min_count: int = 2) -> dict[str, Interval]:
         """Return the metrics that can be estimated, by name.
 
@@ -150,8 +161,7 @@ class Estimator:
         if persons < 1.5:
             return None
         if scale is _LOGIT and not 1e-12 < value < 1 - 1e-12:
-            bound = 0.025 ** (1 / persons)  # That of Clopper and Pearson.
-            return Interval(1.0, bound, 1.0, 0.0) if value > 0.5 else Interval(0.0, 0.0, 1 - bound, 0.0)
+            return extreme_interval(value, persons)
         variance = metric.inflation * float(metric.influence @ self._moments @ metric.influence)
         if variance <= 0 or (scale is _LOG and value <= 0):
             return None

@@ -10,7 +10,7 @@ Sums are arrays by name, which add up over sites. A *column* is the second of tw
 A metric is a function of the terms' totals, which are the first row of `moments`. The other rows give its variance by
 person, whatever the pooled values turn out to be, so one pass over the examples is enough.
 
-Subgroups have the first two, with SUBGROUPS before the name, and a first axis for each value of each column.
+Subgroups have the first two, with SUBGROUPS before the name, and a first axis for each value of each category.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ import math
 import zlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain, product
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -30,14 +31,23 @@ from metisfl.metrics import roc
 Floats: TypeAlias = NDArray[np.float64]
 ValidationSums: TypeAlias = Mapping[str, Floats]
 Shapes: TypeAlias = Mapping[str, Sequence[int]]
+Grouping: TypeAlias = Sequence[list[list[int]]]
+"""For each category, its subgroups, each with the indices of its values."""
 
 MOMENTS, SCORES, RISKS = "moments", "scores", "risks"
 SUBGROUPS = "subgroups."
 SITES = f"{SUBGROUPS}sites"
 """The number of sites that have each value, with the shape (values,)."""
 
+SIZES = f"{SUBGROUPS}sizes"
+"""The `_person_shares` of each class that have each value, with the shape (values, classes)."""
+
+PAIRS = f"{SUBGROUPS}pairs"
+"""Above 0 if any example has both of two values, with the shape (values, values). It is in no masked total."""
+
 CROSSED = f"{SUBGROUPS}crossed"
-"""The `_person_shares` of each class that have both of two values, with the shape (values, values, classes)."""
+"""What merging leaves of PAIRS, with the shape (categories, categories): above 0 if each subgroup of one category has
+examples in each of the other. Unlike a pair of values, that describes no person."""
 
 THRESHOLDS = (0.01, 0.02, 0.05, 0.1, 0.15, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.9, 0.95)
 
@@ -107,11 +117,11 @@ def validation_sums(outcomes: Outcomes) -> ValidationSums:
             parts = [_sums(outcomes.rows(rows), groups=members.shape[1]) for rows in members.T]
             sums |= {SUBGROUPS + name: np.array([part[name] for part in parts]) for name in parts[0]}
             sums[SITES] = np.asarray(members.any(axis=0), np.float64)
+            sums[PAIRS] = np.sign(members.T.astype(np.float64) @ members)
             classes = [outcomes.targets == index for index in range(outcomes.classes)]
-            if not 0 < len(classes) * members.shape[1] ** 2 <= _MAX_MOMENTS:
+            if not 0 < len(classes) * members.shape[1] <= _MAX_MOMENTS:
                 classes = [np.ones(len(members), bool)]
-            shares = (_person_shares(rows, outcomes.persons) for rows in classes)
-            sums[CROSSED] = np.stack([(members.T * each) @ members for each in shares], axis=-1)
+            sums[SIZES] = np.transpose([_person_shares(rows, outcomes.persons) @ members for rows in classes])
     return sums if all(np.isfinite(values).all() for values in sums.values()) else {}
 
 
@@ -189,14 +199,15 @@ def added(parts: Sequence[ValidationSums]) -> dict[str, Floats]:
     return {name: np.sum([part[name] for part in parts], axis=0) for name in common_shapes(list(map(shapes_of, parts)))}
 
 
-def with_merged_subgroups(sums: ValidationSums, groups: Sequence[Sequence[int]]) -> dict[str, Floats]:
-    """Return the sums with one subgroup for each of the `groups` of values. Raises IndexError."""
+def with_merged_subgroups(sums: ValidationSums, grouping: Grouping) -> dict[str, Floats]:
+    """Return the sums with an entry for each subgroup instead of each value, except in SITES. Raises IndexError."""
     merged = dict(sums)
-    for name in sums:
-        if name.startswith(SUBGROUPS):
-            merged[name] = np.array([sums[name][list(group)].sum(axis=0) for group in groups])
-    if CROSSED in sums:
-        merged[CROSSED] = np.stack([merged[CROSSED][:, list(group)].sum(axis=1) for group in groups], axis=1)
+    if (pairs := merged.pop(PAIRS, None)) is not None:
+        merged[CROSSED] = np.zeros((len(grouping), len(grouping)))
+        for (row, one), (column, other) in product(enumerate(grouping), repeat=2):
+            merged[CROSSED][row, column] = all(pairs[np.ix_(*groups)].any() for groups in product(one, other))
+    for name in sums.keys() & {SUBGROUPS + MOMENTS, SUBGROUPS + SCORES, SIZES}:
+        merged[name] = np.array([sums[name][group].sum(axis=0) for group in chain.from_iterable(grouping)])
     return merged
 
 
@@ -219,7 +230,7 @@ def packed(sums: ValidationSums) -> bytes:
 def parse_shapes(text: str) -> Shapes:
     """Read the JSON of `shapes_of`, which comes from another party. Raises ValueError."""
     shapes = json.loads(text)
-    names = {MOMENTS, SCORES, RISKS, SUBGROUPS + MOMENTS, SUBGROUPS + SCORES, SITES, CROSSED}
+    names = {MOMENTS, SCORES, RISKS, SUBGROUPS + MOMENTS, SUBGROUPS + SCORES, SITES, SIZES, PAIRS, CROSSED}
     if not isinstance(shapes, dict) or not shapes.keys() <= names:
         raise ValueError("these are not the sums of a validation")
     are_sizes = all(

@@ -63,15 +63,6 @@ class SiteLimits:
         return self.allows_metric_details or not self.has_floors
 
     @property
-    def intervals(self) -> bool:
-        """Whether the site takes part in the validation of the result. `metric_details` says if that needs masks."""
-        return self.policy is None or bool(self.policy.intervals)
-
-    @property
-    def subgroups(self) -> bool:
-        return self.policy is None or bool(self.policy.subgroups)
-
-    @property
     def plain_updates(self) -> bool:
         """Whether updates and the sums of analyses may leave without masks, encryption or the learner's own noise."""
         if self.policy is not None and self.policy.plain_updates is not None:

@@ -196,9 +196,9 @@ class PolicySpec(SpecModel):
     trains, but the metrics of all sites get no intervals."""
 
     subgroups: bool | None = None
-    """Whether those sums may also leave for each value of the categories in a study's `table.subgroups`, with the
-    counts of each pair of values. A total can have small counts, which only the results hide. Without this field, the
-    site trains, but the study gets no subgroups."""
+    """Whether those sums may also leave for each value of the categories in a study's `table.subgroups`. A total can
+    have small counts, which only the results hide. Without this field, the site trains, but the study gets no
+    subgroups."""
 
     masked_votes: bool | None = None
     """Whether the site votes on the best version while masked metrics have no total, because a site is absent. A vote

@@ -351,7 +351,7 @@ class TableSpec(SpecModel):
 
     subgroups: Annotated[list[Text], Field(min_length=1, max_length=10)] | None = None
     """Names of categories, such as sex, for whose values the result's metrics are also reported. They may be derived
-    or auxiliary, and have up to 50 values in all. A site with a policy must allow this with subgroups."""
+    or auxiliary, and have up to 50 values in all. An external site's policy must allow this with subgroups."""
 
     time: TimeSpec | None = None
     """Holds out the latest rows, so that the metrics describe a forecast. With person, only the later rows of held-out

@@ -10,9 +10,10 @@ from dataclasses import asdict, dataclass
 import numpy as np
 
 from metisfl.metrics.validation import (
-    CROSSED,
     MOMENTS,
     RISKS,
+    SIZES,
+    Grouping,
     Shapes,
     ValidationSums,
     parse_shapes,
@@ -33,15 +34,15 @@ class ValidationQuestion:
     version: int
     sites: Sequence[str]
     shapes: Shapes
-    groups: Sequence[Sequence[int]] = ()
+    grouping: Grouping = ()
     """The values of subgroups that each site merges first, so that no total is that of too few sites."""
 
     @classmethod
     def from_json(cls, text: str) -> ValidationQuestion | None:
         """The inverse of `to_json`, or None for another kind of question. Raises ValueError."""
         match json.loads(text):
-            case {"version": int(version), "sites": list(sites), "shapes": shapes, "groups": list(groups)}:
-                return cls(version, sorted(map(str, sites)), parse_shapes(json.dumps(shapes)), groups)
+            case {"version": int(version), "sites": list(sites), "shapes": shapes, "grouping": list(grouping)}:
+                return cls(version, sorted(map(str, sites)), parse_shapes(json.dumps(shapes)), grouping)
         return None
 
     def to_json(self) -> str:
@@ -49,7 +50,7 @@ class ValidationQuestion:
 
     @property
     def _wide(self) -> Shapes:
-        return {name: shape for name, shape in self.shapes.items() if name.endswith((MOMENTS, RISKS, CROSSED))}
+        return {name: shape for name, shape in self.shapes.items() if name.endswith((MOMENTS, RISKS, SIZES))}
 
     @property
     def _counted(self) -> Shapes:
@@ -62,7 +63,7 @@ class ValidationQuestion:
     def answer(self, sums: ValidationSums) -> Summands:
         """Return a site's part of the total. Raises ValueError if it must not answer."""
         try:
-            sums = with_merged_subgroups(sums, self.groups) if self.groups else sums
+            sums = with_merged_subgroups(sums, self.grouping)
             if any(shapes_of(sums).get(name) != shape for name, shape in self.shapes.items()):
                 raise ValueError("this learner has not offered these sums")
             wide = tuple(round(value * _ONE) for name in self._wide for value in sums[name].ravel().tolist())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 
 from metisfl.api import EvaluationDocument, FederationDocument
@@ -115,8 +114,10 @@ def _site_cell(site: ValidationRow | None, metrics: dict[str, float], name: str)
     estimate = site.metrics.get(name)
     if not site.metrics or (estimate is None and name in OF_CELLS | {"auc"}):
         return f"≈{number(metrics[name], 2)}"
-    is_same = estimate is not None and math.isclose(estimate.value, metrics[name], rel_tol=1e-4, abs_tol=1e-6)
-    return interval_text(*estimate.numbers) if estimate and is_same else _cell(metrics, name)
+    # Both are rounded. If they differ by more, the learner's code means something else by that name.
+    if estimate and abs(estimate.value - metrics[name]) <= max((estimate.upper - estimate.lower) / 5, 0.005):
+        return interval_text(*estimate.numbers)
+    return _cell(metrics, name)
 
 
 def _columns(evaluation: EvaluationDocument) -> dict[str, float]:

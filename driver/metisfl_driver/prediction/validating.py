@@ -10,11 +10,12 @@ import numpy as np
 
 from metisfl.api.documents import ValidationDocument
 from metisfl.metrics.paired import pseudo_values
-from metisfl.metrics.validation import Floats, Outcomes, validation_sums
+from metisfl.metrics.validation import SITES, SIZES, Floats, Outcomes, validation_sums, with_merged_subgroups
 from metisfl.spec.derived import MAX_SUBGROUPS
 from metisfl_driver.prediction import PredictionError
 from metisfl_driver.prediction.models import PERSON, Batch, Description, subgroup_key
 from metisfl_reports.validation.building import validation_of
+from metisfl_reports.validation.subgroups import merged_by_persons, merged_by_sites
 
 _MOST_CLASSES_FOR_AUC = 32
 """The AUC needs all probabilities in memory."""
@@ -82,5 +83,9 @@ def validation_of_file(answers: Answered, model: Description) -> ValidationDocum
         classes=list(model.classes),
     )
     sums = validation_sums(replace(answers.outcomes, subgroups=np.hstack(members) if members else None))
-    groups = [[index] for index in range(len(values))]
-    return validation_of(document, sums, values, groups, is_own_data=True) if sums else document
+    if not sums:
+        return document
+    grouping = (
+        merged_by_persons(merged_by_sites(values, sums[SITES], 1), sums[SIZES], model.min_count) if values else []
+    )
+    return validation_of(document, with_merged_subgroups(sums, grouping), values, grouping, is_own_data=True)

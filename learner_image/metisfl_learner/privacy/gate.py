@@ -669,8 +669,12 @@ class Gate:
         if is_private or evaluation.examples < self.limits.min_examples:
             return
         evaluation.validation.SetInParent()  # Even an empty one lets the result say why it has no intervals.
-        if not self.limits.intervals:
+        # Without a policy, only the study's own learners have the permissions.
+        policy = self._policy
+        if not (policy.intervals if policy else not self._is_external):
             return
+        if policy and not policy.subgroups:
+            outcomes = replace(outcomes, subgroups=None)
         needs_masks = self.masks_metrics or not self.limits.metric_details
         shows_own = self._share_metrics and not self.masks_metrics
 
@@ -681,8 +685,8 @@ class Gate:
         min_count = self._min_count if self._terms and self._terms.table else max(self._min_count, MIN_COUNT)
         message = validation_message(
             outcomes,
-            self.limits,
             min_count,
+            allows_cells=self.limits.metric_details,
             allows_sums=lambda metric: self._share_sums and allows(metric, masked=needs_masks),
             allows_own=lambda metric: shows_own and allows(metric, masked=False),
         )

@@ -8,15 +8,18 @@ from __future__ import annotations
 
 import base64
 import json
+import math
 import zlib
 from collections.abc import Collection, MutableSequence
 from contextlib import suppress
 from pathlib import Path
 
 from metisfl.host.files import append_line
-from metisfl.metrics.pooled import CELL_METRICS, DETAILED_METRICS, sums_of, values_of
+from metisfl.metrics import roc
+from metisfl.metrics.pooled import AUC, CELL_METRICS, DETAILED_METRICS, Sums, sums_of, values_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
+from metisfl.sites.floors import MIN_COUNT
 
 FILE = "metric-details.jsonl"
 VALIDATIONS_FILE = "validation-sums.jsonl"
@@ -41,7 +44,23 @@ def take_details(evaluation: pb.Evaluation) -> pb.Evaluation:
         own = values_of({sums.name: sums_of(sums.name, sums.values)})
         if sums.name in own and sums.name not in CELL_METRICS:
             evaluation.metrics.add(name=sums.name, value=own[sums.name], examples=sums.examples)
+        if sums.name == AUC and AUC in own:
+            for metric in (*evaluation.metrics, *evaluation.local_baseline):
+                if metric.name == AUC:
+                    metric.value = round(metric.value, _auc_decimals(sums_of(AUC, sums.values)))
     return details
+
+
+def _auc_decimals(histograms: Sums) -> int:
+    """Return the decimals at which any AUC is possible with any number of events, so that it does not reveal them.
+
+    An AUC is a multiple of 1 / (events · non-events), divided by the number of classes over which it is a mean.
+    """
+    sizes = histograms.reshape(2, roc.BINS, -1).sum(axis=1)
+    sizes = sizes[:, sizes.all(axis=0)]
+    fewest = MIN_COUNT if sizes.min() >= MIN_COUNT else 1
+    fewest_pairs = fewest * (sizes.sum(axis=0) - fewest).sum()
+    return max(1, math.floor(math.log10(fewest_pairs)))
 
 
 class StoredDetails:

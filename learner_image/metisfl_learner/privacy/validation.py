@@ -1,17 +1,19 @@
-"""What leaves a site for the validation of a version: its sums, and the site's own intervals."""
+"""What leaves a site for the validation of a version: its sums, and the site's own intervals.
+
+Nothing of its own may give the site's exact events, because the total would then show those of a site that has few.
+"""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 
 from metisfl.disclosure.counts import rounded_count
-from metisfl.metrics.intervals import OBSERVED_EXPECTED, OF_CELLS, SLOPE, Estimator
+from metisfl.display.intervals import supported_fields
+from metisfl.metrics.intervals import OBSERVED_EXPECTED, OF_CELLS, SLOPE, Estimator, extreme_interval
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
 from metisfl.metrics.validation import Outcomes, packed, shapes_of, validation_sums
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.floors import SiteLimits
 
 _PERMITTED_AS = {SLOPE: CALIBRATION, OBSERVED_EXPECTED: CALIBRATION, "log_loss": "loss", "specificity": "recall"}
 """The names by which a policy's `metrics` allows the metrics that only a validation has."""
@@ -19,9 +21,9 @@ _PERMITTED_AS = {SLOPE: CALIBRATION, OBSERVED_EXPECTED: CALIBRATION, "log_loss":
 
 def validation_message(
     outcomes: Outcomes,
-    limits: SiteLimits,
     min_count: int,
     *,
+    allows_cells: bool,
     allows_sums: Callable[[str], bool],
     allows_own: Callable[[str], bool],
 ) -> pb.Validation:
@@ -30,7 +32,7 @@ def validation_message(
     The functions say whether the policy allows the sums behind a metric, and the site's own value of it.
     """
     message = pb.Validation(min_count=min_count, has_persons=outcomes.persons is not None)
-    sums = validation_sums(outcomes if limits.subgroups else replace(outcomes, subgroups=None))
+    sums = validation_sums(outcomes)
     if not sums:
         return message
     if all(map(allows_sums, _revealed_metrics(outcomes))):
@@ -38,13 +40,14 @@ def validation_message(
         message.sums = packed(sums)
 
     estimator = Estimator(sums)
-    shows_cells = limits.metric_details and estimator.fewest("cells") >= min_count
+    shows_cells = allows_cells and estimator.fewest("cells") >= min_count
     for name, interval in estimator.intervals(min_count).items():
         metric = name.partition("/")[0]
+        if metric == AUC and not interval.error:  # Its limit would depend only on the size of the smaller class.
+            interval = extreme_interval(interval.value, min_count)
         if allows_own(_PERMITTED_AS.get(metric, metric)) and (shows_cells or metric not in OF_CELLS):
-            message.own.add(name=name, **interval._asdict())
+            message.own.add(name=name, **supported_fields(*interval))
     if message.own and estimator.events and allows_own(CALIBRATION):
-        # With exact numbers, the total would show the events of a site that withholds them.
         message.events = rounded_count(estimator.events)
     return message
 

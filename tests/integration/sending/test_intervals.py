@@ -76,6 +76,10 @@ def own(folder):
     return Gate(ledger=Ledger(folder), state_dir=folder)
 
 
+def without_policy(folder):
+    return Gate(ledger=Ledger(folder), state_dir=folder, is_external=True)
+
+
 def with_policy(**fields):
     return lambda folder: policy(folder, **fields)
 
@@ -130,7 +134,7 @@ async def test_the_validation_is_that_of_the_pooled_rows(tmp_path, received, gat
     assert len(validation["sites"]) == (0 if privacy is MASKED_METRICS else 3)
     if gate is not own:
         totals = [entry["names"] for entry in entries(tmp_path / "0", "total")]
-        assert totals[-2:] == [["intervals"], ["subgroups"]]
+        assert totals[-4:] == [["intervals"], *[["subgroups"]] * 3]
 
 
 async def test_a_small_site_withholds_its_own_intervals_and_persons_are_counted(tmp_path):
@@ -157,15 +161,16 @@ async def test_if_one_site_lacks_a_permission_it_trains_and_nobody_sends_those_s
 
 
 @pytest.mark.parametrize(
-    ("fields", "privacy", "needed"),
+    ("gate", "privacy", "needed"),
     [
-        ({"metricDetails": False}, MASKS, "`intervals: true`"),
-        ({"metricDetails": False}, MASKED_METRICS, "`intervals: true`"),
-        (PERMITTED | {"maskedMetrics": []}, MASKED_METRICS, "`calibration` in `maskedMetrics`"),
+        (without_policy, MASKS, "`intervals: true`"),
+        (with_policy(metricDetails=False), MASKS, "`intervals: true`"),
+        (with_policy(metricDetails=False), MASKED_METRICS, "`intervals: true`"),
+        (with_policy(**PERMITTED | {"maskedMetrics": []}), MASKED_METRICS, "`calibration` in `maskedMetrics`"),
     ],
 )
-async def test_if_no_site_has_the_permission_the_result_says_so(tmp_path, received, fields, privacy, needed):
-    result = await result_of(tmp_path, [with_policy(**fields)] * 3, privacy)
+async def test_if_no_site_has_the_permission_the_result_says_so(tmp_path, received, gate, privacy, needed):
+    result = await result_of(tmp_path, [gate] * 3, privacy)
     (validation,) = result["validations"]
     assert validation["overall"] is None
     assert needed in validation["notes"][0]

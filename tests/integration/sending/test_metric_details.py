@@ -27,6 +27,8 @@ PLAIN = {"secureAggregation": {"type": "None"}}
 SITE, OWN = {"is_external": True, "allows_plain_updates": True}, {}
 ALLOWING = SITE | {"allows_metric_details": True}
 ROUNDS = 6
+ROUNDED = 0.005
+"""These sites send their own AUC with two decimals."""
 
 
 def logits(version, *sites):
@@ -119,7 +121,7 @@ async def test_only_values_arrive_and_one_total_gives_the_results_pooled_metrics
     assert len(result["rocCurves"]) == 1
     assert not status["warnings"], warnings_of(status)
     assert not caveat(status)
-    assert values(status)["auc"] == pytest.approx(mean("auc", ROUNDS, 0, 1, 2), abs=2e-3)
+    assert values(status)["auc"] == pytest.approx(mean("auc", ROUNDS, 0, 1, 2), abs=ROUNDED)
 
     assert {sums.name for each in received for sums in each.sums} == {"rmse"}
     names = {metric.name for each in received for metric in (*each.metrics, *each.local_baseline)}
@@ -136,7 +138,7 @@ async def test_the_counts_of_other_learners_are_added_and_auc_chooses_by_the_mea
     status = await run(tmp_path, [SITE, SITE, SITE, OWN, ALLOWING], rounds=2, evaluation={"best": best})
 
     version = status["result"]["version"]
-    assert status["best"]["value"] == pytest.approx(mean("auc", version, *range(5)), abs=2e-3)
+    assert status["best"]["value"] == pytest.approx(mean("auc", version, *range(5)), abs=ROUNDED)
     assert values(status["result"]) == pytest.approx(pooled(version, *range(5)), abs=2e-3)
     assert values(status).keys() == {"loss", "auc", "r2", "rmse"}
     assert {reason for reason, _ in warnings_of(status)} <= {"ScoresNotMasked"}
@@ -196,7 +198,7 @@ async def test_a_continued_run_has_a_total_only_with_the_same_sites(tmp_path):
     for rounds in (1, 2):
         assert values((await continued(3, rounds))["result"]) == pytest.approx(pooled(rounds, 0, 1, 2), abs=2e-3)
     status = await continued(4, 4)
-    assert values(status["result"])["auc"] == pytest.approx(mean("auc", 4, 0, 1, 2, 3), abs=2e-3)
+    assert values(status["result"])["auc"] == pytest.approx(mean("auc", 4, 0, 1, 2, 3), abs=ROUNDED)
     assert "other sites" in caveat(status)
 
 
