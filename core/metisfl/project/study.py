@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import re
 import zipfile
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice, pairwise
@@ -125,9 +124,8 @@ class Study:
         if left_out := [f"{name} ({reason})" for name, reason in reasons.items() if name not in self.files]:
             yield f"note: the run keeps no copy of {listed(left_out)}"
         # A learner's class reports which files it reads, but a script runs in processes of its own.
-        if self.spec.learner.command and (
-            names := [name for name in self.unlisted if name.endswith(SETTINGS_SUFFIXES)]
-        ):
+        words = [word.removeprefix("./") for word in self.spec.learner.command or ()]
+        if words and (names := [name for name in self.unlisted if name.endswith(SETTINGS_SUFFIXES) or name in words]):
             yield f"note: the run keeps no copy of {listed(names)}; list those that the model needs in learner.files"
 
     @cached_property
@@ -136,14 +134,17 @@ class Study:
         names = map(self._name, islice(self.listing.unlisted(self.project, self.spec), _MOST_UNLISTED))
         return [name for name in names if name not in self.files] if self.kept.files else []
 
-    def edited_settings(self) -> list[str]:
-        """Return the names of the listed files that have changed since."""
-        edited = []
-        for path in self.listing.listed:
-            with suppress(OSError, KeyError):
-                if path.suffix != ".py" and self.files[self._name(path)] != path.read_bytes():
-                    edited.append(self._name(path))
-        return edited
+    @cached_property
+    def modules(self) -> Set[str]:
+        """The names of the files that the entrypoints or the script import with `import` statements."""
+        starts = [self.spec.learner.entrypoint, *self.spec.controller_entrypoints, _module_of(self.script)]
+        return set(imported_sources([each.partition(":")[0] for each in starts], self.files.get))
+
+    @property
+    def watched(self) -> dict[Path, bytes]:
+        """The listed files that any program may read from the disk, so that they must not change during a run."""
+        names = set(map(self._name, self.listing.listed)) - self.modules - self.embedded.keys()
+        return {self.project / name: content for name, content in self.files.items() if name in names}
 
     def _may_be_kept(self, name: str) -> bool:
         if name in self._required or self.listing.is_listed(self.project / name):

@@ -51,9 +51,11 @@ def frozen_code(study: Study, folder: RunFolder, notify: Callable[[str], None]) 
         for name, content in study.files.items():
             (code.files / name).parent.mkdir(parents=True, exist_ok=True)
             (code.files / name).write_bytes(content)
-        in_project = study.files.keys() - study.embedded.keys()
-        contents = {str((study.project / name).resolve()): study.files[name] for name in in_project}
-        (code.folder / frozen_imports.CONTENTS).write_bytes(marshal.dumps(contents))
+        real_paths = {name: str((study.project / name).resolve()) for name in study.files if name not in study.embedded}
+        contents = {path: study.files[name] for name, path in real_paths.items()}
+        modules = {path for name, path in real_paths.items() if name in study.modules}
+        listed = {str(path): content for path, content in study.watched.items()}
+        (code.folder / frozen_imports.CONTENTS).write_bytes(marshal.dumps((contents, modules, listed)))
         # With its own file name, this code counts as MetisFL's when an error is located.
         hook = Path(frozen_imports.__file__)
         startup = f"exec(compile({hook.read_bytes()!r}, {str(hook)!r}, 'exec'))"

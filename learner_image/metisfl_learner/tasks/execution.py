@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -16,6 +17,7 @@ import threadpoolctl
 from metisfl.logs import ContextLogger
 from metisfl.metrics.private import PREDICTIONS, Predictions
 from metisfl.metrics.validation import Outcomes
+from metisfl.project import frozen_imports
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.codecs import CodecError
 from metisfl.wire.layout import Buffer, Layout, LayoutError, aligned_zeros
@@ -644,3 +646,8 @@ def _call(source: str, call: Callable[[], T], learner: Learner | None = None) ->
     except BaseException as error:
         advise(error, learner)
         raise RaisedError(f"{source} raised {explain(error)}") from error
+    finally:
+        try:
+            sys.audit(frozen_imports.CHECK)  # Nothing is sent or stored that an edited file may have changed.
+        except RuntimeError as edited:
+            raise LearnerError(str(edited)) from None

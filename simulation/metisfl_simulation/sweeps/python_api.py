@@ -225,7 +225,8 @@ class _Sweep:
             jobs[run.name] = Train(run, folder, self._population, dict(os.environ), self._studies[run.name], workers)
 
         for name, problem in train_all(processes, list(jobs.values()), at_once, self._console, quiet=self._quiet):
-            edited = jobs[name].study.edited_settings()
+            watched = jobs[name].study.watched.items()
+            edited = [path for path, content in watched if not path.is_file() or path.read_bytes() != content]
             if edited or self._digest(jobs[name].run) != self._manifest.digests[name]:
                 for unsure in (name, *processes.running.values()):
                     del self._manifest.digests[unsure]  # It may have read either version.

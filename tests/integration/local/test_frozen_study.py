@@ -92,15 +92,20 @@ def test_an_edit_during_a_run_changes_neither_its_model_nor_its_predictions(tmp_
 
 
 @pytest.mark.parametrize("command", ["run", "simulate"])
-def test_a_run_that_reads_an_edited_file_stops_and_continues_with_the_edit(tmp_path, command):
+def test_a_run_uses_no_update_after_a_listed_file_was_edited_and_continues_with_the_edit(tmp_path, command):
     create(tmp_path, entrypoint="learner:Mine", files=["scale.txt"])
-    edit = 'Path("scale.txt").write_text("5"); self.scale = float(Path("scale.txt").read_text())'
+    # Only a shell reads the file after the edit, which is made in round 2.
+    shell = '"echo 5 > scale.txt; " * (task.round == 2) + "cat scale.txt"'
+    edit = f"import subprocess; self.scale = float(subprocess.check_output({shell}, shell=True))"
     (tmp_path / "learner.py").write_text(LEARNER.replace('Path("steps/small.py").write_text("STEP = 100")', edit))
     done = commands.run([command, "federation.yaml", "--output", "out"], tmp_path)
     assert done.returncode
     assert "scale.txt has changed since the run started" in " ".join((done.stdout + done.stderr).split())
+    (tmp_path / "learner.py").write_text(LEARNER.replace("STEP = 100", "STEP = 1"))
+    (tmp_path / "scale.txt").write_text("7")
     metisfl(tmp_path, command, "federation.yaml", "--output", "out", "--resume")
-    assert weight(tmp_path / "out") == 2 * 5
+    # A simulation tries two rounds before the first.
+    assert weight(tmp_path / "out") == (2 + 7 if command == "run" else 7 + 7)
 
 
 def test_a_resumed_run_freezes_the_project_again(tmp_path):
@@ -128,7 +133,8 @@ def test_a_sweep_stops_if_a_listed_file_changes(tmp_path):
 def test_an_edit_does_not_reach_a_script_whose_own_files_reach_the_project(tmp_path, command):
     create(tmp_path, command=command.split())
     printed = metisfl(tmp_path, "run", "federation.yaml", "--output", "out")
-    assert "keeps no copy of patient.json, scale.txt; list those" in printed
+    shell_script = ", start.sh" if "start.sh" in command else ""
+    assert f"keeps no copy of patient.json, scale.txt{shell_script}; list those" in printed
     assert weight(tmp_path / "out") == 2
     assert (tmp_path / "saved.txt").exists()
 

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from metisfl.project.frozen_imports import CHECK
 from metisfl.project.study import Study
 from metisfl.spec import FederationSpec
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -25,7 +26,7 @@ def run(tmp_path):
         for name, text in {**files, "net.yaml": "a: 1"}.items():
             (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
             (tmp_path / name).write_text(text)
-        learner = {"command": ["python", "train.py"], "files": ["net.yaml"]}
+        learner = {"command": ["python", *arguments], "files": ["net.yaml"]}
         spec = FederationSpec.model_validate({"learner": learner, "learnerGroups": [{"name": "a"}]})
         study = Study.freeze(spec, [tmp_path])
         folder = RunFolder(tmp_path / "out")
@@ -67,17 +68,37 @@ def test_an_edited_listed_file_cannot_be_read(run, read):
     assert "net.yaml has changed since the run started" in run(f"import pathlib; {read}", {"net.yaml": "a: 2"})
 
 
-@pytest.mark.parametrize("source", ["open('lab/net.py').read()", "compile(open('lab/net.py').read(), 'x', 'exec')"])
-def test_settings_in_an_edited_python_file_cannot_be_executed(run, source):
-    assert "lab/net.py has changed since the run started" in run(f"exec({source})", {"lab/net.py": "rate = 2\r\n"})
+@pytest.mark.parametrize("use", ["exec(text)", "exec(text + ' * 2')", "import ast; ast.parse(text)"])
+def test_settings_in_an_edited_python_file_cannot_be_read(run, use):
+    script = f"text = open('lab/net.py').read(); {use}"
+    printed = run(script, {"lab/net.py": "rate = 2"}, ["train.py", "lab/net.py"])
+    assert "lab/net.py has changed since the run started" in printed
 
 
-def test_an_edited_source_can_be_copied_and_parsed_and_an_unchanged_one_executed(run):
+def test_the_source_of_an_edited_module_can_be_copied_and_parsed_and_an_unchanged_file_executed(run):
     script = (
         "import ast, shutil; shutil.copy(__file__, 'backup.py'); ast.parse(open(__file__).read())\n"
         "exec(open('lab/net.py').read()); print(fail.__name__)"
     )
     assert run(script, {"train.py": EDITED}) == "fail\n"
+
+
+def test_the_source_of_a_module_with_a_computed_name_can_be_read_after_an_edit(run):
+    script = "import importlib; print(open(importlib.import_module('lab.' + 'net').__file__).read())"
+    assert run(script, {"lab/net.py": EDITED}) == f"{EDITED}\n"
+
+
+def test_a_script_that_is_edited_while_it_runs_shows_the_source_that_runs(run):
+    script = "import inspect\ndef rate(): return 1\nopen(__file__, 'w').close(); print(inspect.getsource(rate))"
+    assert run(script, {}) == "def rate(): return 1\n\n"
+
+
+@pytest.mark.parametrize(
+    ("edit", "is_noticed"), [("echo a: 2 > net.yaml", True), ("rm net.yaml", True), ("touch net.yaml plot.py", False)]
+)
+def test_the_check_notices_a_changed_listed_file_that_python_has_not_opened(run, edit, is_noticed):
+    printed = run(f"import os, sys; os.system({edit!r}); sys.audit({CHECK!r})", {"lab/net.py": EDITED})
+    assert ("net.yaml has changed since the run started" in printed) if is_noticed else not printed
 
 
 def test_a_listed_file_that_is_saved_again_and_another_of_its_name_can_be_read(run):
