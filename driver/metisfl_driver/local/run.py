@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shlex
 import time
 from collections import Counter
@@ -212,14 +211,11 @@ def _failed_process(name: str, supervisor: Supervisor) -> FailedProcess:
 
 
 def _failed_learner(document: FederationDocument | None, supervisor: Supervisor) -> FailedProcess | None:
-    """Return the first local learner that the message of a failed federation names, with the end of its log."""
-    if document is not None and document.state is FederationState.FAILED:
-        process_names = supervisor.restarts().keys()
-        for name in process_names:
-            # The space keeps a name from matching the end of a longer one.
-            if re.search(rf" {re.escape(name)}( and \S+ more)?: ", f" {document.message}"):
-                return _failed_process(name, supervisor)
-    return None
+    """Return the first local learner of a failed federation that has a problem, with the end of its log."""
+    if document is None or document.state is not FederationState.FAILED:
+        return None
+    names = [learner.id for learner in document.learners if learner.message and learner.id in supervisor.restarts()]
+    return _failed_process(names[0], supervisor) if names else None
 
 
 def _refusing_learner(supervisor: Supervisor) -> FailedProcess | None:
