@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import signal
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack, closing, suppress
@@ -14,7 +15,7 @@ from pathlib import Path
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.files import write_text
 from metisfl.host.platforms import usable_processors
-from metisfl.launcher.endings import last_lines
+from metisfl.launcher.endings import ending_of, last_lines
 from metisfl.launcher.interrupts import Interrupted, Interrupts
 from metisfl.launcher.parent import Launcher, end_child, python_module
 from metisfl.project.study import Study
@@ -128,7 +129,8 @@ def launch(
         except Interrupted as interrupt:
             ended = _interrupt(coordination, f"stopped by {interrupt}")
         except (EOFError, ConnectionError):
-            ended = _crashed(log)
+            # A process that has closed its connection may still be writing its traceback.
+            ended = _crashed(log, end_child(process, STOP_SECONDS) or 0)
         finally:
             coordination.close()
             end_child(process, _EXIT_SECONDS)
@@ -223,9 +225,11 @@ def _interrupt(coordination: Connection, message: str) -> Ended:
     return Ended(outcome)
 
 
-def _crashed(log: Path) -> Ended:
+def _crashed(log: Path, status: int) -> Ended:
     """Return the result for a coordination process that has died, with the last lines of its `log`."""
-    message = "the controller's process has ended unexpectedly, for example for lack of memory"
+    message = f"the controller's process {ending_of(status)}"
+    if status == -signal.SIGKILL:
+        message += ", as happens for lack of memory"
     failed = FailedProcess("controller", log, tuple(last_lines(log, 15)))
     outcome = Outcome(
         complete=False,

@@ -30,6 +30,11 @@ def _tail(file: IO[bytes]) -> list[str]:
     return file.read().decode("utf-8", errors="replace").rstrip().splitlines()
 
 
+def ending_of(status: int) -> str:
+    """Return how a process has ended, as the rest of a sentence. A negative `status` is the number of a signal."""
+    return f"was killed by {signal_name(-status)}" if status < 0 else f"has ended with status {status}"
+
+
 def signal_name(number: int) -> str:
     try:
         return signal.Signals(number).name

@@ -9,16 +9,16 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from io import BytesIO
 from multiprocessing.connection import Connection
 from pathlib import Path
-from tempfile import TemporaryFile
+from tempfile import TemporaryDirectory, TemporaryFile
 from typing import IO, Any, Self
 
 from metisfl.launcher import child, watchdog
-from metisfl.launcher.endings import last_line, signal_name
+from metisfl.launcher.endings import ending_of, last_line
 from metisfl.launcher.forks import Fork, Request
 
 Child = subprocess.Popen[bytes] | Fork
@@ -63,8 +63,10 @@ class Launcher:
         self._fork_server = child.fork_server
         self._give_up_server: Callable[[], None] = lambda: None
         self._cleanup = ExitStack()
+        self._folders = self._cleanup.enter_context(ExitStack())
         self._watchdog = subprocess.Popen(
             [_own_python(), "-I", "-S", watchdog.__file__, str(grace_seconds)],
+            bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -77,6 +79,13 @@ class Launcher:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def temporary_folder(self, prefix: str) -> Path:
+        """Create a private folder that is removed after the children have ended, also if this process is killed."""
+        folder = Path(self._folders.enter_context(TemporaryDirectory(prefix=prefix, ignore_cleanup_errors=True)))
+        assert self._watchdog.stdin is not None
+        self._watchdog.stdin.write(os.fsencode(folder) + b"\0")
+        return folder
 
     def preload(
         self,
@@ -176,6 +185,17 @@ class Launcher:
         self._watchdog.communicate()
 
 
+@contextmanager
+def temporary_folder(prefix: str) -> Iterator[Path]:
+    """Yield a private folder that is removed after the block. Except on Windows, a kill removes it too."""
+    if os.name == "nt":
+        with TemporaryDirectory(prefix=prefix) as name:
+            yield Path(name)
+    else:
+        with Launcher() as launcher:
+            yield launcher.temporary_folder(prefix)
+
+
 def output_of(command: Sequence[str], given: bytes, seconds: float) -> bytes:
     """Run a child with `given` as its input, and return its output.
 
@@ -190,8 +210,7 @@ def output_of(command: Sequence[str], given: bytes, seconds: float) -> bytes:
         finally:
             launcher.close()
     if status := process.returncode:
-        ending = f"was killed by {signal_name(-status)}" if status < 0 else f"has ended with status {status}"
-        raise ChildProcessError(last_line(BytesIO(errors)) or f"its process {ending}")
+        raise ChildProcessError(last_line(BytesIO(errors)) or f"its process {ending_of(status)}")
     return output
 
 

@@ -10,7 +10,8 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
+
+from metisfl.launcher.parent import temporary_folder
 
 
 @contextmanager
@@ -21,8 +22,8 @@ def overlay(files: Mapping[str, bytes], project: Path, notify: Callable[[str], N
     """
     project = project.resolve()
     anchor = Path(project.anchor)
-    with TemporaryDirectory(prefix="metisfl-code-") as name:
-        top = Path(name).resolve()
+    with temporary_folder("metisfl-code-") as scratch:
+        top = scratch.resolve()
         folder = top / project.relative_to(anchor)
         folder.mkdir(parents=True, exist_ok=True)
         for file, content in files.items():

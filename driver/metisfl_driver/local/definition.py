@@ -7,12 +7,12 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from metisfl.federation.default_masks import default_contributors, for_existing_study, for_new_study
 from metisfl.host.disks import disk_errors
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
+from metisfl.launcher.parent import temporary_folder
 from metisfl.project import RUNS_FOLDER
 from metisfl.project.study import Study
 from metisfl.spec import Federation, FederationFile, SpecError
@@ -191,15 +191,17 @@ class Definition:
 
         with (
             disk_errors(folder.root),
-            TemporaryDirectory(prefix="metisfl-fingerprints-") as fingerprints,
+            temporary_folder("metisfl-fingerprints-") as fingerprints,
             frozen_code(study, folder, display.note) as code,
         ):
             if not self.is_stored:
                 origin.save(folder)
+            learner_settings: dict[str, str] = {LearnerVariable.FINGERPRINTS_DIR: str(fingerprints)}
             if self.federation.is_mock:
                 from metisfl_driver.local.inputs import mock
 
                 mock.write_tables(self.federation, folder.root)
+                learner_settings = {}  # Its learners may share invented rows.
 
             host = HostSettings(
                 environment=dict(os.environ),
@@ -209,8 +211,7 @@ class Definition:
                 listen=address.listen,
                 endpoint=address.endpoint,
                 page_port=page_port,
-                # The learners of a mock run may share invented rows.
-                learner_settings={} if self.federation.is_mock else {LearnerVariable.FINGERPRINTS_DIR: fingerprints},
+                learner_settings=learner_settings,
                 model_key=key_file,
                 gpus=visible_gpus(os.environ),
             )

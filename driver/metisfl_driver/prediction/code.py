@@ -9,9 +9,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir, contextmanager
 from itertools import product
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from metisfl.host.search_path import put_standard_library_first
+from metisfl.launcher.parent import temporary_folder
 from metisfl.project.overlay import link_missing, overlay
 from metisfl.text import listed
 from metisfl.user_code.code_digest import OWN_PACKAGES, SHOWN_DIGITS, code_of
@@ -32,7 +32,7 @@ def kept_code(provenance: Provenance, copy: CodeCopy, project: Path | None, read
         _warn_if_other(provenance, copy.code.sha256, "the run's copy of the code", reads.notify)
     projects = [project.resolve()] if project else []
     with ExitStack() as stack:
-        base = projects[0] if projects else Path(stack.enter_context(TemporaryDirectory(prefix="metisfl-")))
+        base = projects[0] if projects else stack.enter_context(temporary_folder("metisfl-"))
         folder = stack.enter_context(overlay(copy.code.contents, base, reads.notify))
         if provenance.folder:
             link_missing(provenance.folder.source.absolute(), folder)  # The class of a notebook is only there.

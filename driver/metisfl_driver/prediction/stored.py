@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from metisfl.api.analyses import AnalysisResult
@@ -22,6 +21,7 @@ from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
+from metisfl.launcher.parent import temporary_folder
 from metisfl.result import is_untrained
 from metisfl.sites.outcome import (
     BEST_FILE,
@@ -302,7 +302,7 @@ def _save_version(
     run: StoredRun, store: Store, known: Provenance, wanted: WantedModel, key_file: Path | None, stack: ExitStack
 ) -> tuple[Path, Provenance]:
     """Save a version in a file that lasts until `stack` is closed. Returns the file, and what is known about it."""
-    model = Path(stack.enter_context(TemporaryDirectory(prefix="metisfl-"))) / "result.safetensors"
+    model = stack.enter_context(temporary_folder("metisfl-")) / "result.safetensors"
     key = ModelKey.read(key_file) if key_file else None
     version = run.save_from(store, wanted, model, key)
     if is_encrypted(model):

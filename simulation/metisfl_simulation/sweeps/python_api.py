@@ -10,7 +10,6 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 from rich.console import Console
@@ -185,7 +184,8 @@ class _Sweep:
 
     def _checked_processes(self, runs: Sequence[Run]) -> JobProcesses:
         """Import the classes of all runs in child processes, and return what starts further ones. Raises InputError."""
-        scratch = RunFolder(Path(self._stack.enter_context(TemporaryDirectory(prefix="metisfl-sweep-"))))
+        launcher = self._stack.enter_context(Launcher(JOB_STOP_SECONDS))
+        scratch = RunFolder(launcher.temporary_folder("metisfl-sweep-"))
         code = self._stack.enter_context(frozen_code(self._studies[runs[0].name], scratch, notify=lambda _: None))
         by_learner: dict[str, dict[str, FederationSpec]] = defaultdict(dict)
         for run in runs:
@@ -193,7 +193,6 @@ class _Sweep:
             by_learner[spec.learner.entrypoint.partition(":")[0]][", ".join(run.labels.values())] = spec
 
         environment = environment_of(runs[0].definition.federation, code)
-        launcher = self._stack.enter_context(Launcher(JOB_STOP_SECONDS))
         # A fork has one thread for linear algebra, and results can depend on that number.
         if environment["OPENBLAS_NUM_THREADS"] == "1":
             # Libraries of GPUs do not survive a fork.

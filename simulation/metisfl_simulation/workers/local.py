@@ -6,8 +6,6 @@ import asyncio
 import os
 from collections.abc import Callable
 from multiprocessing.connection import Connection
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 from metisfl.launcher.parent import Child, Launcher, end_child
@@ -45,13 +43,12 @@ class LocalWorker:
         self._setup = setup
         self._launcher = launcher
         self._processes = processes
-        self._running: tuple[Child, SharingConnection, TemporaryDirectory[str]] | None = None
+        self._running: tuple[Child, SharingConnection] | None = None
 
     async def start(self) -> None:
-        scratch = TemporaryDirectory(prefix="metisfl-worker-", ignore_cleanup_errors=True)
         process, connection = self._processes.next(self._launcher)
-        self._running = process, SharingConnection(connection), scratch
-        await self._exchange((self._setup, Path(scratch.name)))
+        self._running = process, SharingConnection(connection)
+        await self._exchange((self._setup, self._launcher.temporary_folder("metisfl-worker-")))
         self._has_started.set()
         if self._leader is not None:
             await self._leader._has_started.wait()
@@ -62,16 +59,15 @@ class LocalWorker:
 
     def stop(self) -> None:
         if self._running is not None:
-            process, messages, scratch = self._running
+            process, messages = self._running
             self._running = None
             process.terminate()  # It completes its files. The launcher waits for that at the end.
             messages.connection.close()
-            scratch.cleanup()
 
     async def _exchange(self, message: object) -> Any:
         """Send a message and return the answer. Only the wait between them is asynchronous, as both are sent whole."""
         assert self._running is not None
-        process, messages, _ = self._running
+        process, messages = self._running
         loop = asyncio.get_running_loop()
         readable = asyncio.Event()
         when_readable(messages.connection, readable.set)

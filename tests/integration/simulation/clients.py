@@ -189,7 +189,7 @@ class Compiled(Client):
 
 
 class Exhausting(Selection):
-    """Ends the controller's process, as a lack of memory would."""
+    """Ends the controller's process without a traceback."""
 
     def select(self, candidates, count):
         os.write(2, b"the last words\n")

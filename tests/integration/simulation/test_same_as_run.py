@@ -192,4 +192,5 @@ def test_a_controller_that_dies_is_reported_with_the_end_of_its_log(tmp_path: Pa
     selection = {"type": "Custom", "custom": {"entrypoint": "clients:Exhausting", "learners": 3}}
     result = Project.create(tmp_path, selection=selection).simulate("out", "--workers", "1", status=1)
     assert result["reason"] == "ProcessFailed"
+    assert result["message"] == "the controller's process has ended with status 9"
     assert "the last words" in str(result)

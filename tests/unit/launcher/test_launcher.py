@@ -162,7 +162,7 @@ def test_stopping_kills_only_those_that_ignore_the_request(launcher, environment
 
 @both_ways
 @pytest.mark.parametrize("grace_seconds", [0, 0.2])
-def test_no_descendant_outlives_a_killed_parent_or_imports_its_main_module(environment, fork, grace_seconds):
+def test_no_descendant_or_folder_outlives_a_killed_parent_or_imports_its_main_module(environment, fork, grace_seconds):
     Path("job.py").write_text(
         "import os, signal, subprocess, time\n"
         "signal.signal(signal.SIGTERM, signal.SIG_IGN)\n"
@@ -175,6 +175,8 @@ def test_no_descendant_outlives_a_killed_parent_or_imports_its_main_module(envir
         "from metisfl.launcher.parent import Launcher, python_module\n"
         "print(__name__, file=open('imports.txt', 'a'), flush=True)\n"
         f"launcher = Launcher({grace_seconds})\n"
+        "pathlib.Path('rows').symlink_to(launcher.temporary_folder('metisfl-'))\n"
+        "pathlib.Path('rows/project').symlink_to(os.getcwd())\n"
         "launcher.preload(['json'], os.environ, [])\n"
         f"launcher.start(python_module('job'), os.environ, pathlib.Path('job.log'), fork={fork})\n"
         "time.sleep(1000)\n"
@@ -185,6 +187,7 @@ def test_no_descendant_outlives_a_killed_parent_or_imports_its_main_module(envir
         finally:
             parent.kill()
     eventually(lambda: not any(alive(int(pid)) for pid in printed().split()), "all processes have ended")
+    eventually(lambda: not Path("rows").exists(), "the temporary folder is gone")
     assert Path("imports.txt").read_text() == "__main__\n"
 
 
