@@ -88,6 +88,7 @@ nav:
       - Delivering models and metrics: operations/output.md
       - Troubleshooting: operations/alerts.md
       - Upgrading: operations/upgrading.md
+      - Runs to repeat: operations/runs-to-repeat.md
   - Measurements:
       - Benchmarks: measurements/benchmarks.md
       - Accuracy: measurements/accuracy.md

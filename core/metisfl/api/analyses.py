@@ -63,7 +63,7 @@ class ProblemReason(StrEnum):
     minContributors sites. The problem also says why the estimates of sites with showOwnSums are not shown."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
     """A Custom analysis uses masks, and a column has only one value at some site. A stored result also has this problem
-    if a site or the controller had release 0.3.0, so that only the rules of that release were applied."""
+    if a site or the controller had an early release, so that only the rules of that release were applied."""
     COLLINEAR = "Collinear"
     """A term is constant, or is a linear combination of earlier terms, and so has no estimate. For Cox, this is also
     checked within the sites. If only some values of a categorical column are collinear, the terms that cannot be

@@ -141,8 +141,8 @@ class WarningReason(StrEnum):
     SPLIT_BY_POSITION = "SplitByPosition"
     """An earlier release began the run and held out rows by their position, so the tables must not change."""
     INITIAL_MODEL_NOT_RESULT = "InitialModelNotResult"
-    """spec.initialModel is the global model of a run with named models. Or it is model.safetensors in the folder of a
-    release up to 0.10.0, which has the final version, and that run's result is another one."""
+    """spec.initialModel is the global model of a run with named models. Or it is model.safetensors in the folder of an
+    earlier release, which has the final version, and that run's result is another one."""
     SCALING_CHANGED = "ScalingChanged"
     """The model in spec.initialModel was trained with different derived columns, or with a scaling that cannot be
     kept: spec.table asks for another kind, or a column's values have changed greatly, as with another unit."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from packaging.version import InvalidVersion, Version
 
 OLDEST_PEER = "0.10.0"
-"""The oldest release that can take part in a study. Raising it needs an upgrade step in the changelog."""
+"""The oldest release that can take part in a study. Raising it needs a step in the manual on upgrading."""
 
 
 def release_refusal(release: str, peer: str) -> str | None:

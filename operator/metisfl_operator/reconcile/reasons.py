@@ -15,7 +15,7 @@ class Reason(StrEnum):
     NEWER_RELEASE_NEEDED = "NewerReleaseNeeded"
     """A newer operator ran this federation with fields that this one does not know, so its pods are stopped."""
     UPGRADE_NEEDED = "UpgradeNeeded"
-    """The federation's pods are older than 0.10.0. The operator leaves them as they are until you upgrade them."""
+    """The federation's pods are too old for the operator, which leaves them as they are until you upgrade them."""
     NAME_CONFLICT = "NameConflict"
     """An object that the operator needs to create already exists and belongs to something else."""
     WAITING_FOR_CLEANUP = "WaitingForCleanup"

@@ -13,7 +13,7 @@ import yaml
 @dataclass(frozen=True)
 class Change:
     step: str
-    """A quotation from the change's upgrade step in the changelog."""
+    """A quotation from the change's step in docs/operations/upgrading.md."""
 
     lines: list[str]
     """The differences that the change causes. `*` stands for any text."""
@@ -21,10 +21,9 @@ class Change:
     def explains(self, difference: str) -> bool:
         return any(re.fullmatch(re.escape(line).replace(r"\*", ".*"), difference) for line in self.lines)
 
-    def has_step_in(self, changelog: str) -> bool:
-        """Whether "Before you upgrade" of the newest section has the step, however its lines are wrapped."""
-        newest = changelog.split("\n## ")[1]
-        steps = newest.partition("\n### Before you upgrade\n")[2].partition("\n### ")[0]
+    def has_step_in(self, page: str) -> bool:
+        """Whether the first section "Steps from …" has the step, however its lines are wrapped."""
+        steps = page.partition("\n## Steps from ")[2].partition("\n## ")[0]
         return " ".join(self.step.split()) in " ".join(steps.split())
 
 

@@ -1,6 +1,6 @@
 # What programs of the last release notice on purpose. Empty this list with each release.
 #
-# `step` quotes the upgrade step from "Before you upgrade" in the newest section of CHANGELOG.md. A part is enough.
+# `step` quotes the upgrade step from the first section "Steps from …" of docs/operations/upgrading.md. A part is enough.
 # `lines` has the lines that test_behaviour.py or test_programs.py print for the change. `*` stands for any text.
 - step: Replace `Correction.add_to_gradients` with `Correction.add_to_weights`
   lines:

@@ -1,39 +1,37 @@
-"""A program of the last release may only notice changes for which the changelog has an upgrade step."""
+"""A program of the last release may only notice changes for which the manual has an upgrade step."""
 
 import pytest
 
 from tests.integration.released.intended_changes import CHANGES, Change, assert_intended
 from tests.integration.released.release import ROOT
 
-CHANGELOG = """# Changelog
+PAGE = """# Upgrading
 
-## Unreleased
+## The cluster
 
-### Before you upgrade
+- Try `c`.
+
+## Steps from 0.11.0
+
+### Stewards
 
 - Rename `a`
   to `b`.
 
-### New
-
-- Try `c`.
-
-## 0.10.0
-
-### Before you upgrade
+## Steps from 0.10.0
 
 - Remove `d`.
 """
 
 
 def test_each_intended_change_has_its_upgrade_step():
-    changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
-    assert [change.step for change in CHANGES if not change.has_step_in(changelog)] == []
+    page = (ROOT / "docs" / "operations" / "upgrading.md").read_text(encoding="utf-8")
+    assert [change.step for change in CHANGES if not change.has_step_in(page)] == []
 
 
 @pytest.mark.parametrize(("step", "counts"), [("Rename `a` to `b`", True), ("Try `c`", False), ("Remove `d`", False)])
 def test_only_an_upgrade_step_of_the_newest_section_counts(step, counts):
-    assert Change(step, []).has_step_in(CHANGELOG) == counts
+    assert Change(step, []).has_step_in(PAGE) == counts
 
 
 def test_a_change_explains_only_whole_lines():
