@@ -6,9 +6,7 @@ gives the CPU times. Then the controller gets slow cores (`slow_cores`), while t
 
 from __future__ import annotations
 
-import os
 import statistics
-import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
@@ -20,7 +18,7 @@ import click
 
 from benchmarks.experiments.slow_cores import slow_cores
 from benchmarks.report import page, scaling
-from benchmarks.report.__main__ import PAGE, ROOT
+from benchmarks.report.__main__ import PAGE
 from benchmarks.suite.plan import SCALING
 from benchmarks.suite.records import RESULTS, Record
 from metisfl.variables import ControllerVariable
@@ -60,12 +58,11 @@ TINY_SIZES = (Size(3, 10_000, 2, 1),)
 
 @dataclass(frozen=True)
 class Run:
-    """One controller. `code` is the folder with another commit's packages, if it does not run this checkout."""
+    """One controller, with its transfer processes and the numbers of slow cores that it gets in turn."""
 
     size: Size
     processes: int = 0
     cores: tuple[int, ...] = ()
-    code: Path | None = None
 
 
 class Clocks(NamedTuple):
@@ -84,8 +81,6 @@ def measure(run: Run) -> dict[str, Any]:
         folder = Path(name)
         certificates = prepared(folder, GROUP)
         variables = environment(certificates) | {ControllerVariable.LOG_LEVEL: "INFO"}
-        if run.code is not None:
-            variables["PYTHONPATH"] = os.pathsep.join(map(str, run.code.iterdir()))
         setup = Setup(size.learners, len(schedule), tls=True, environment=variables, transfer_processes=run.processes)
         with controller(setup, folder) as running:
             tls_dir = str(certificates.learners(GROUP))
@@ -132,32 +127,21 @@ def _clocks(pids: list[int]) -> Clocks:
     return Clocks(time.monotonic(), loop_nanoseconds / 1e9, sum(map(cpu_seconds, pids)))
 
 
-def _runs(sizes: tuple[Size, ...], baseline: Path | None) -> Iterator[Run]:
+def _runs(sizes: tuple[Size, ...]) -> Iterator[Run]:
     """Yield the runs of one repetition. The plot has the size in the middle."""
     for size in sizes:
         is_plotted = size == sizes[len(sizes) // 2]
-        if baseline is not None:
-            yield Run(size, code=baseline)
         yield Run(size, cores=CURVE_CORES if is_plotted else (CORES,))
         yield Run(size, PROCESSES, (CORES,))
         if is_plotted:
             yield Run(size._replace(rounds=1), CURVE_PROCESSES, CURVE_CORES)
 
 
-def _unpack(commit: str, folder: Path) -> Path:
-    """Put the packages that a commit's controller needs into `folder`, and return it."""
-    command = ["git", "archive", commit, "core", "analytics", "controller_service"]
-    archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
-    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-    return folder
-
-
 @click.command()
-@click.option("--baseline", metavar="COMMIT", help="Also measure the controller of this commit, at full speed.")
 @click.option("--repeats", type=click.IntRange(1), default=3, show_default=True, help="Runs of each case, in turn.")
 @click.option("--tiny", is_flag=True, help="Only check that the benchmark works. Needs --results.")
 @click.option("--results", type=click.Path(path_type=Path), help="Write to this folder, and leave the page alone.")
-def main(baseline: str | None, repeats: int, tiny: bool, results: Path | None) -> None:
+def main(repeats: int, tiny: bool, results: Path | None) -> None:
     """Measure how rounds scale with cores, and write docs/measurements/benchmarks.md.
 
     It takes about ten minutes, and needs two idle cores, root and cgroup version 1.
@@ -165,22 +149,18 @@ def main(baseline: str | None, repeats: int, tiny: bool, results: Path | None) -
     if tiny and results is None:
         raise click.UsageError("--tiny needs --results, because its figures must not reach the page")
     measured = []
-    with tempfile.TemporaryDirectory(prefix="metisfl-baseline-") as name:
-        code = _unpack(baseline, Path(name)) if baseline else None
-        runs = list(_runs(TINY_SIZES if tiny else SIZES, code)) * repeats
-        for number, run in enumerate(runs, 1):
-            case = {"learners": run.size.learners, "parameters": run.size.parameters, "processes": run.processes}
-            case["is_baseline"] = run.code is not None
-            click.echo(f"run {number} of {len(runs)}: {case}", err=True)
-            try:
-                measured.append(case | measure(run))
-            except BenchError as error:
-                raise click.ClickException(str(error)) from error
+    runs = list(_runs(TINY_SIZES if tiny else SIZES)) * repeats
+    for number, run in enumerate(runs, 1):
+        case = {"learners": run.size.learners, "parameters": run.size.parameters, "processes": run.processes}
+        click.echo(f"run {number} of {len(runs)}: {case}", err=True)
+        try:
+            measured.append(case | measure(run))
+        except BenchError as error:
+            raise click.ClickException(str(error)) from error
 
     settings = {"speed": SPEED, "cores": CORES, "processes": PROCESSES, "curve_processes": CURVE_PROCESSES}
-    result = {"machine": machine(), **settings, "repeats": repeats, "baseline": baseline, "runs": measured}
-    command = "python -m benchmarks.experiments.scaling" + (f" --baseline {baseline}" if baseline else "")
-    Record.today(command, result).write(results or RESULTS, SCALING)
+    result = {"machine": machine(), **settings, "repeats": repeats, "runs": measured}
+    Record.today("python -m benchmarks.experiments.scaling", result).write(results or RESULTS, SCALING)
     click.echo(scaling.table(result))
     if results is None:
         page.write(RESULTS, PAGE)

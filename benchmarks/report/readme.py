@@ -6,15 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from benchmarks.compare import plan
-from benchmarks.compare.training.cases import DEPLOYMENTS, PLAN, SIMULATORS, Case
+from benchmarks.compare.training.cases import DEPLOYMENTS, SIMULATORS, Case
 from benchmarks.report import comparisons, stress, words
 from benchmarks.report.comparisons import Comparison
 from benchmarks.report.training import Systems, Training, label
 
+CASE = Case(10, "1M")
 STRESS_SIZE = "50 × 1M"
-"""The size in the middle of the stress test's range."""
-
-_STRESS_TITLES = {plan.SAME_WORK: "Stress test", plan.DEFAULT: "Stress test, ours with TLS and storage"}
+"""The sizes in the middle of each benchmark's range."""
 
 _RESTARTING = "flower-deployment"
 """This system is left out, because its time mostly measures how long PyTorch takes to start."""
@@ -31,28 +30,22 @@ class Row:
 
 
 def training_rows(training: Training) -> list[Row]:
-    """A row for each other deployment or simulator, in each case in which this project was measured too."""
-    kinds = {"Deployed with TLS": DEPLOYMENTS, "Simulated": SIMULATORS}
-    rows = []
-    for kind, systems in kinds.items():
-        for case in PLAN:
-            rows += _beside_others(training, kind, systems, case)
-    return rows
+    """A row for each other deployment or simulator that was measured beside this project."""
+    return _beside_others(training, "Deployed with TLS", DEPLOYMENTS) + _beside_others(
+        training, "Simulated", SIMULATORS
+    )
 
 
 def stress_rows(rounds: Comparison) -> list[Row]:
-    """A row for each setup of this project that the newest run with MetisFL 1.0 has measured, too."""
+    """The row of this project's defaults, if the newest run with MetisFL 1.0 has measured them too."""
     original = {**comparisons.of(plan.ORIGINAL), **stress.SIZES[STRESS_SIZE]}
+    own = {**comparisons.of(plan.DEFAULT), **stress.SIZES[STRESS_SIZE]}
     run = rounds.run_with(original)
-    original_seconds = run.seconds(**original)
-    rows = []
-    for setup, title in _STRESS_TITLES.items():
-        own = {**comparisons.of(setup), **stress.SIZES[STRESS_SIZE]}
-        seconds = run.seconds(**own)
-        if seconds is not None and original_seconds is not None:
-            counts = (len(run.latest(**own)), len(run.latest(**original)))
-            rows.append(Row(f"{title}, {STRESS_SIZE}", seconds, stress.NAMES[plan.ORIGINAL], original_seconds, counts))
-    return rows
+    seconds, original_seconds = run.seconds(**own), run.seconds(**original)
+    if seconds is None or original_seconds is None:
+        return []
+    counts = (len(run.latest(**own)), len(run.latest(**original)))
+    return [Row(f"Stress test, {STRESS_SIZE}", seconds, stress.NAMES[plan.ORIGINAL], original_seconds, counts)]
 
 
 def table(rows: Sequence[Row]) -> str:
@@ -67,15 +60,15 @@ def repeats(rows: Sequence[Row]) -> str:
     return words.runs([count for row in rows for count in row.run_counts])
 
 
-def _beside_others(training: Training, kind: str, systems: Systems, case: Case) -> list[Row]:
+def _beside_others(training: Training, kind: str, systems: Systems) -> list[Row]:
     own, *others = (system for system in systems if system != _RESTARTING)
-    seconds = training.median(case, own)
-    times = {system: time for system in others if (time := training.median(case, system))}
+    seconds = training.median(CASE, own)
+    times = {system: time for system in others if (time := training.median(CASE, system))}
     if seconds is None:
         return []
     counts = training.run_counts()
-    title = f"{kind}, {label(case)}"
+    title = f"{kind}, {label(CASE)}"
     return [
-        Row(title, seconds, systems[other], time, (counts[case, own], counts[case, other]))
+        Row(title, seconds, systems[other], time, (counts[CASE, own], counts[CASE, other]))
         for other, time in times.items()
     ]

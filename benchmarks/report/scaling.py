@@ -13,26 +13,21 @@ Json = dict[str, Any]
 
 
 def table(result: Json) -> str:
-    """For each size: the costs of a round without and with transfer processes, and in the baseline's commit."""
+    """For each size: the costs of a round without and with transfer processes."""
     cores = str(result["cores"])
     head = ["Size", "Controller", "Round", "CPU time", "Serial share", f"Round on {cores} slow cores"]
     rows = []
     for size in dict.fromkeys(map(_size, result["runs"])):
         alone = _runs(result, size, 0)
         cases = {
-            f"commit {result['baseline']}": _runs(result, size, 0, is_baseline=True),
             "one loop": alone,
             f"{result['processes']} transfer processes": _runs(result, size, result["processes"]),
         }
         for name, runs in cases.items():
-            if not runs:
-                continue
             share = statistics.median(run["loop_seconds"] / run["cpu_seconds"] for run in runs)
             wall = _compared(runs, alone, lambda run: run["round_seconds"])
             cpu = _compared(runs, alone, lambda run: run["cpu_seconds"])
-            slow = words.MISSING
-            if runs[0]["slow_round_seconds"]:
-                slow = _compared(runs, alone, lambda run: run["slow_round_seconds"][cores])
+            slow = _compared(runs, alone, lambda run: run["slow_round_seconds"][cores])
             rows.append([size, name, wall, cpu, f"{100 * share:.1f} %", slow])
     return words.table(head, rows, left=2)
 
@@ -53,9 +48,8 @@ def _size(run: Json) -> str:
     return f"{run['learners']:,} × {words.count(run['parameters'])}"
 
 
-def _runs(result: Json, size: str, processes: int, *, is_baseline: bool = False) -> list[Json]:
-    wanted = (size, processes, is_baseline)
-    return [run for run in result["runs"] if (_size(run), run["processes"], run["is_baseline"]) == wanted]
+def _runs(result: Json, size: str, processes: int) -> list[Json]:
+    return [run for run in result["runs"] if (_size(run), run["processes"]) == (size, processes)]
 
 
 def _compared(runs: list[Json], alone: list[Json], figure: Callable[[Json], float]) -> str:

@@ -150,15 +150,16 @@ def test_runs_of_another_machine_are_left_out(tmp_path: Path) -> None:
     assert Comparison.read(tmp_path, "stress").runs == [newer]
 
 
-def stress_at_50x1m(own: list[float], original: list[float]) -> Results:
+def stress_at_50x1m(own: list[float], original: list[float], setup: compared.Setup = compared.SAME_WORK) -> Results:
     size = {"learners": 50, "parameters": 1_000_000, "repetitions": 3, "server_peak_bytes": 3e8}
-    times = {compared.SAME_WORK: own, compared.ORIGINAL: original}
-    entries = [{**comparisons.of(setup), **size, "seconds_median": each} for setup in times for each in times[setup]]
+    times = {setup: own, compared.ORIGINAL: original}
+    entries = [{**comparisons.of(one), **size, "seconds_median": each} for one in times for each in times[one]]
     return samples.run(entries)
 
 
 def test_the_readme_has_the_medians_of_the_stress_test_from_one_run(tmp_path: Path) -> None:
-    runs = [stress_at_50x1m([0.1], []), stress_at_50x1m([0.4, 9.0, 0.5], [3.0, 2.0, 1.0])]
+    alone = stress_at_50x1m([0.1], [], compared.DEFAULT)
+    runs = [alone, stress_at_50x1m([0.4, 9.0, 0.5], [3.0, 2.0, 1.0], compared.DEFAULT)]
     write_runs(file_of(tmp_path, "stress"), runs)
 
     text = page.with_figures(page.BEGIN + page.END, tmp_path)
@@ -168,19 +169,19 @@ def test_the_readme_has_the_medians_of_the_stress_test_from_one_run(tmp_path: Pa
     assert "the median of 3 runs" in text
 
 
-def test_the_readme_also_has_the_stress_test_with_this_projects_defaults(tmp_path: Path) -> None:
+def test_the_readme_has_the_stress_test_only_with_this_projects_defaults(tmp_path: Path) -> None:
     run = stress_at_50x1m([0.5], [2.0])
     run.results.append({**run.results[0], **comparisons.of(compared.DEFAULT), "seconds_median": 1.0})
     write_runs(file_of(tmp_path, "stress"), [run])
 
     text = page.with_figures(page.BEGIN + page.END, tmp_path)
 
-    assert "| Stress test, ours with TLS and storage, 50 × 1M | 1 s | MetisFL 1.0 (C++) | 2 s (2.0 ×) |" in text
+    assert row(text, "Stress test, 50 × 1M")[1:] == ["1 s", "MetisFL 1.0 (C++)", "2 s (2.0 ×)"]
 
 
 def test_the_readme_does_not_compare_with_the_stress_test_of_another_machine(tmp_path: Path) -> None:
-    newer = replace(stress_at_50x1m([0.1], []), machine={**MACHINE, "cpu": "Another CPU"})
-    write_runs(file_of(tmp_path, "stress"), [newer, stress_at_50x1m([0.4], [2.0])])
+    newer = replace(stress_at_50x1m([0.1], [], compared.DEFAULT), machine={**MACHINE, "cpu": "Another CPU"})
+    write_runs(file_of(tmp_path, "stress"), [newer, stress_at_50x1m([0.4], [2.0], compared.DEFAULT)])
 
     assert page.with_figures(page.BEGIN + page.END, tmp_path) == page.BEGIN + page.END
     assert "The systems ran on 2 cores (Another CPU)." in page.render(tmp_path, tmp_path / "images")

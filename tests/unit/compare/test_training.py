@@ -166,27 +166,28 @@ def readme(folder):
     return page.with_figures(page.BEGIN + page.END, folder)
 
 
-def test_the_readme_shows_each_other_system_even_if_it_is_faster(tmp_path):
+def test_the_readme_shows_each_other_system_at_one_size_even_if_it_is_faster(tmp_path):
     times = {"simulate": 1.0, "pfl": 0.7, "flower": 2.0, "run": 3.0, "flower-legacy": 9.0, "nvflare-deployment": 6.0}
     for system, seconds in times.items():
-        records.append(tmp_path, run(system, seconds, model="10M"))
+        records.append(tmp_path, run(system, seconds, model="1M"))
+        records.append(tmp_path, run(system, 2 * seconds, model="100k"))
 
     assert [line for line in readme(tmp_path).splitlines() if "10 ×" in line] == [
-        "| Deployed with TLS, 10 × 10M | 3 s | Flower's deprecated API | 9 s (3.0 ×) |",
-        "| Deployed with TLS, 10 × 10M | 3 s | NVIDIA FLARE | 6 s (2.0 ×) |",
-        "| Simulated, 10 × 10M | 1 s | pfl-research | 700 ms (0.7 ×) |",
-        "| Simulated, 10 × 10M | 1 s | Flower | 2 s (2.0 ×) |",
+        "| Deployed with TLS, 10 × 1M | 3 s | Flower's deprecated API | 9 s (3.0 ×) |",
+        "| Deployed with TLS, 10 × 1M | 3 s | NVIDIA FLARE | 6 s (2.0 ×) |",
+        "| Simulated, 10 × 1M | 1 s | pfl-research | 700 ms (0.7 ×) |",
+        "| Simulated, 10 × 1M | 1 s | Flower | 2 s (2.0 ×) |",
     ]
 
 
 def test_flowers_supernodes_are_on_the_page_but_not_in_the_readme(tmp_path):
-    records.append(tmp_path, run("run", 0.5, model="100k"))
+    records.append(tmp_path, run("run", 0.5, model="1M"))
     assert "They are not in the table" in page.render(tmp_path, tmp_path / "images")
-    records.append(tmp_path, run("flower-deployment", 50.0, model="100k"))
+    records.append(tmp_path, run("flower-deployment", 50.0, model="1M"))
 
     text = page.render(tmp_path, tmp_path / "images")
 
-    assert "| 10 × 100k | 500 ms | 50 s (100 ×) |" in text
+    assert "| 10 × 1M | 500 ms | 50 s (100 ×) |" in text
     assert "They are not in the table" not in text
     assert readme(tmp_path) == page.BEGIN + page.END
 
@@ -195,16 +196,16 @@ def test_flowers_supernodes_are_on_the_page_but_not_in_the_readme(tmp_path):
     ("output", "verdict"), [(3.9992, "compute the same model"), (3.0, "ended with different models")]
 )
 def test_the_page_and_the_readme_say_whether_the_models_agree(tmp_path, output, verdict):
-    records.append(tmp_path, run("simulate", 0.5, model="10M"))
+    records.append(tmp_path, run("simulate", 0.5, model="1M"))
     assert "not been compared yet" in page.render(tmp_path, tmp_path / "images")
     for system in SYSTEMS[1:]:
-        records.append(tmp_path, run(system, model="10M", changes={**CHANGES, "outputs": [output, 1.0]}))
+        records.append(tmp_path, run(system, model="1M", changes={**CHANGES, "outputs": [output, 1.0]}))
 
     text = page.render(tmp_path, tmp_path / "images")
 
     assert verdict in text
-    assert "| 10 × 10M | 500 ms | 1 s (2.0 ×) | 1 s (2.0 ×) | 1 s (2.0 ×) |" in text
-    assert "| 10 × 10M | 1 s | 1 s (1.0 ×) | 1 s (1.0 ×) | 1 s (1.0 ×) |" in text
+    assert "| 10 × 1M | 500 ms | 1 s (2.0 ×) | 1 s (2.0 ×) | 1 s (2.0 ×) |" in text
+    assert "| 10 × 1M | 1 s | 1 s (1.0 ×) | 1 s (1.0 ×) | 1 s (1.0 ×) |" in text
     assert ("different models" in readme(tmp_path)) == ("different models" in verdict)
 
 
