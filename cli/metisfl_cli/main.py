@@ -13,13 +13,12 @@ from metisfl_cli.lazy_group import LazyGroup
 from metisfl_cli.terminal import replace_unsupported_characters
 
 _SECTIONS = {
-    "Commands for model developers": {
-        "new": "new",
+    "Commands for your first model": {"new": "new", "run": "run", "predict": "predict", "evaluate": "predict"},
+    "Further commands for model developers": {
         "table": "table",
         "validate": "validate",
         "check": "check",
         "partitions": "partitions",
-        "run": "run",
         "simulate": "simulate",
         "sweep": "sweep",
         "leave-out": "leave_out",
@@ -38,8 +37,6 @@ _SECTIONS = {
         "resume": "pods",
         "retry": "pods",
         "model": "model",
-        "predict": "predict",
-        "evaluate": "predict",
         "report": "report",
         "results": "results",
         "statistics": "statistics",
@@ -88,6 +85,7 @@ def main() -> None:
       metisfl new heart --data heart.csv --target disease  # write a project
       metisfl run heart --output trained                   # train on this machine
       metisfl predict trained new.csv -o predictions.csv   # apply the model
+      metisfl evaluate trained test.csv                    # score it
 
     \b
     The same project in a cluster:

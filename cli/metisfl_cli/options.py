@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -38,6 +38,27 @@ json_option = click.option(
     help="Print the result as one JSON object on the last line, and progress to stderr.",
 )
 no_progress_option = click.option("--no-progress", is_flag=True, help="Show only warnings and the result.")
+
+
+class SectionedCommand(click.Command):
+    """A command whose help lists some options apart. `sections` maps each further heading to its options."""
+
+    def __init__(self, *arguments: Any, sections: Mapping[str, Sequence[str]], **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._headings = {name: heading for heading, names in sections.items() for name in names}
+
+    def help_records(self, context: click.Context) -> dict[str, list[tuple[str, str]]]:
+        """Return the names and the help of the options below each heading."""
+        records: dict[str, list[tuple[str, str]]] = {}
+        for parameter in self.get_params(context):
+            if isinstance(parameter, click.Option) and (record := parameter.get_help_record(context)):
+                records.setdefault(self._headings.get(parameter.opts[0], "Options"), []).append(record)
+        return records
+
+    def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        for heading, records in self.help_records(context).items():
+            with formatter.section(heading):
+                formatter.write_dl(records)
 
 
 class DiskFailed(click.ClickException):

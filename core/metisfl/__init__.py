@@ -1,10 +1,6 @@
 """This package has the code that all components share, such as the Federation object and the wire format.
 
-`metisfl.run` runs a federation from Python, `metisfl.submit` starts a federation in a cluster, and `metisfl.simulate`
-simulates one. `metisfl.sweep` compares methods and settings.
-`metisfl.predict` and `metisfl.evaluate` apply a run's result to new data, and `metisfl.load`
-loads it once for many predictions. `metisfl.find_model` finds the result in a run's folder, `metisfl.open_model` adds
-the code that made it, and `metisfl.read_model` reads a trained model.
+Its public functions run, simulate and submit federations from Python, and apply their results to new data.
 """
 
 from __future__ import annotations

@@ -11,6 +11,7 @@ import click
 
 from metisfl_cli.lazy_group import LazyGroup
 from metisfl_cli.main import main as metisfl
+from metisfl_cli.options import SectionedCommand
 
 from . import ROOT
 
@@ -62,8 +63,9 @@ def _section(context: click.Context) -> Iterator[str]:
     yield _code(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
     for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
         yield _paragraph(paragraph)
-    if rows := list(_option_rows(context)):
-        yield "\n".join(["| option | meaning |", "|---|---|", *rows])
+    for heading, records in _help_records(context).items():
+        if rows := [_option_row(names, meaning) for names, meaning in records if "--help" not in names]:
+            yield "\n".join([f"| {heading.replace('Options', 'option')} | meaning |", "|---|---|", *rows])
     if isinstance(command, click.Group):
         for name in command.list_commands(context):
             subcommand = _context_of(name, context)
@@ -78,14 +80,17 @@ def _paragraph(text: str) -> str:
     return f"{caption}\n\n{_code(textwrap.dedent(lines))}"
 
 
-def _option_rows(context: click.Context) -> Iterator[str]:
-    for parameter in context.command.params:
-        record = parameter.get_help_record(context)
-        if isinstance(parameter, click.Option) and record is not None:
-            names, meaning = record
-            choices_with_commas = names.replace("|", ", ")  # A bar would end the cell, even in code.
-            cell = _escaped(" ".join(meaning.split())).replace("|", "&#124;")
-            yield f"| `{choices_with_commas}` | {cell} |"
+def _help_records(context: click.Context) -> dict[str, list[tuple[str, str]]]:
+    if isinstance(context.command, SectionedCommand):
+        return context.command.help_records(context)
+    options = [each for each in context.command.params if isinstance(each, click.Option)]
+    return {"Options": [record for option in options if (record := option.get_help_record(context))]}
+
+
+def _option_row(names: str, meaning: str) -> str:
+    choices_with_commas = names.replace("|", ", ")  # A bar would end the cell, even in code.
+    cell = _escaped(" ".join(meaning.split())).replace("|", "&#124;")
+    return f"| `{choices_with_commas}` | {cell} |"
 
 
 def _code(text: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 
 import griffe
 
@@ -16,19 +17,38 @@ _HEAD = """\
 and [Python and notebooks](../start/local.md#python-and-notebooks). Modules that are not listed here are internal, and
 may change with any release.
 """
-_ADAPTERS = ("numpy", "torch", "lightning", "transformers", "keras", "jax", "sklearn", "flower")
-MODULES = (
-    "metisfl",
-    "metisfl.extensions",
-    "metisfl_learner",
-    "metisfl_learner.images",
-    "metisfl_learner.image_sets",
-    "metisfl_learner.partitioning",
-    "metisfl_learner.pooling",
-    "metisfl_learner.script",
-    "metisfl_learner.tables",
-    *(f"metisfl_learner.adapters.{name}" for name in _ADAPTERS),
-)
+_JOBS = {
+    "train on this machine": ("run", "RunResult", "RunError"),
+    "use the result": (
+        "predict",
+        "evaluate",
+        "load",
+        "LoadedModel",
+        "Predictions",
+        "Scores",
+        "PredictionError",
+        "PredictionWarning",
+    ),
+    "open its files": ("find_model", "read_model", "open_model"),
+    "simulate and compare": ("simulate", "SimulationResult", "sweep", "SweepResult"),
+    "train in a cluster": ("submit", "SubmittedFederation"),
+}
+"""The names of the package `metisfl` by what they serve, in the order of the page."""
+_ADAPTERS = ("torch", "lightning", "transformers", "keras", "jax", "sklearn", "numpy", "flower")
+_FURTHER_JOBS = {
+    "write a learner": ("metisfl_learner", "metisfl_learner.pooling"),
+    "train with your framework": tuple(f"metisfl_learner.adapters.{name}" for name in _ADAPTERS),
+    "federate a training script": ("metisfl_learner.script",),
+    "read and divide a site's data": (
+        "metisfl_learner.tables",
+        "metisfl_learner.images",
+        "metisfl_learner.image_sets",
+        "metisfl_learner.partitioning",
+    ),
+    "write a rule or an analysis": ("metisfl.extensions",),
+}
+"""The same for the other modules."""
+MODULES = ("metisfl", *chain(*_FURTHER_JOBS.values()))
 _INTERNAL = {
     "LearnerContext": (
         "all_trainable",
@@ -54,12 +74,15 @@ def python_docs() -> str:
     loader = griffe.GriffeLoader(search_paths=folders, allow_inspection=False)
     for package in ("metisfl", "metisfl_reader", "metisfl_learner", "metisfl_driver", "metisfl_simulation"):
         loader.load(package)
-    parts = [_HEAD]
+    parts = [_HEAD, _overview()]
     described = set()
     for path in MODULES:
         module = loader.modules_collection[path]
         parts += [f"## `{path}`\n", *_text(module)]
-        for name, member in _public(module):
+        members = dict(_public(module))
+        order = sorted(members, key=list(chain(*_JOBS.values())).index) if path == "metisfl" else members
+        for name in order:
+            member = members[name]
             if member.path not in described:
                 described.add(member.path)
                 parts.append(f"### `{name}`\n")
@@ -68,6 +91,14 @@ def python_docs() -> str:
                 else:
                     parts += _function(member)
     return "\n".join(parts)
+
+
+def _overview() -> str:
+    rows = ["| to | see |", "|---|---|"]
+    for job, names in (_JOBS | _FURTHER_JOBS).items():
+        links = (f"[`{name.rpartition('.')[2]}`](#{name.replace('.', '').lower()})" for name in names)
+        rows.append(f"| {job} | {' · '.join(links)} |")
+    return "\n".join([*rows, ""])
 
 
 def _public(module: griffe.Module) -> Iterator[tuple[str, griffe.Object]]:

@@ -133,7 +133,7 @@ def test_what_users_copy_names_no_release() -> None:
 def test_the_help_and_the_readme_show_the_same_first_steps() -> None:
     first_steps = main.help.partition("Example with your own table:\n")[2].partition("\n\n")[0]
     shown = [shlex.split(line, comments=True)[1:] for line in first_steps.splitlines()]
-    assert [words[0] for words in shown] == ["new", "run", "predict"]
+    assert [words[0] for words in shown] == ["new", "run", "predict", "evaluate"]
     for in_help, in_readme in zip(shown, commands(ROOT / "README.md"), strict=False):
         assert {word for word in in_help if word.startswith("-")} | {in_help[0]} <= set(in_readme)
 

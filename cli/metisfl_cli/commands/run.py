@@ -16,6 +16,7 @@ import click
 from metisfl_cli.commands.key import key_option
 from metisfl_cli.options import (
     DiskFailed,
+    SectionedCommand,
     json_option,
     no_progress_option,
     output_option,
@@ -31,7 +32,14 @@ if TYPE_CHECKING:
     from metisfl_driver.local.results.outcome import Outcome
 
 
-@click.command(short_help="Run a federation on this machine.")
+@click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options for studies with other sites": ["--listen", "--endpoint", "--mock", "--key", "--startup-timeout"],
+        "Options for archives": ["--from", "--trust"],
+    },
+    short_help="Run a federation on this machine.",
+)
 @click.argument("file", type=click.Path(path_type=Path))
 @overrides_option
 @output_option
@@ -40,14 +48,9 @@ if TYPE_CHECKING:
     is_flag=True,
     help="Continue the run in --output: one that was interrupted or failed, or a complete one with more rounds.",
 )
-@click.option(
-    "archive",
-    "--from",
-    metavar="ARCHIVE",
-    type=click.Path(path_type=Path, dir_okay=False),
-    help="Start a new run that continues from an archive saved by `metisfl export`.",
-)
-@trust_option
+@json_option
+@click.option("opens", "--open", is_flag=True, help="Open the web page of the run in a browser.")
+@no_progress_option
 @click.option(
     "--listen",
     metavar="HOST:PORT",
@@ -63,9 +66,6 @@ if TYPE_CHECKING:
     help="Run all learners here, also those of sites, on invented rows that fit spec.table. The outputs say so.",
 )
 @key_option("The model key, if the federation encrypts its models.  [default: a new one, kept as DIR-model.key]")
-@json_option
-@click.option("opens", "--open", is_flag=True, help="Open the web page of the run in a browser.")
-@no_progress_option
 @click.option(
     "--startup-timeout",
     metavar="SECONDS",
@@ -73,6 +73,14 @@ if TYPE_CHECKING:
     help="How long to wait until the controller and the learners, including external ones, are ready.  "
     "[default: 300 for the controller and a day for the learners; 30 days if sites on other machines are admitted]",
 )
+@click.option(
+    "archive",
+    "--from",
+    metavar="ARCHIVE",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Start a new run that continues from an archive saved by `metisfl export`.",
+)
+@trust_option
 @click.pass_context
 def run(
     context: click.Context,
@@ -115,8 +123,8 @@ def run(
       metisfl run federation.yaml --output out --json | tail -1 | jq .metrics
       metisfl run federation.yaml --output out --resume
       metisfl run federation.yaml --mock
-      metisfl run federation.yaml --from digits.tar
       metisfl run federation.yaml --listen 0.0.0.0:50051 --endpoint fl.example.org:50051
+      metisfl run federation.yaml --from digits.tar
     """
     from metisfl.host.extras import LOCAL
     from metisfl_cli.extras import require

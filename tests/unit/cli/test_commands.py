@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from collections.abc import Callable
@@ -180,6 +181,21 @@ def test_a_missing_extra_is_named(
     result = metisfl(*arguments)
     assert result.exit_code == 1
     assert f"this command requires {missing}, which is not installed; run `pip install '.[{extra}]'`" in result.output
+
+
+def listed_in_help(*command: str) -> list[list[str]]:
+    """The commands or long options below each heading."""
+    sections = re.split(r"^\w.*:$", metisfl(*command, "--help").output, flags=re.MULTILINE)[1:]
+    return [re.findall(r"^  (?:-\w, )?([\w-]+)", section, re.MULTILINE) for section in sections]
+
+
+def test_the_help_leads_with_the_first_job() -> None:
+    assert listed_in_help()[1] == ["new", "run", "predict", "evaluate"]
+    assert listed_in_help("run")[-3:] == [
+        ["--set", "--output", "--resume", "--json", "--open", "--no-progress", "--help"],
+        ["--listen", "--endpoint", "--mock", "--key", "--startup-timeout"],
+        ["--from", "--trust"],
+    ]
 
 
 def test_a_command_that_cannot_be_imported_is_explained_and_left_out_of_the_help(
