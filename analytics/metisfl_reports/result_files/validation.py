@@ -7,7 +7,7 @@ from decimal import Decimal
 
 from metisfl.api.documents import ValidationDocument, ValidationRow
 from metisfl.api.views import CalibrationPlot, DecisionCurve, ForestPlot, ResultView
-from metisfl.display.intervals import metric_title, supported_digits
+from metisfl.display.intervals import metric_title, supported_digits, verdict
 from metisfl.tables.csv_writing import csv_text
 from metisfl_analyses.presenting import Rows, fields_of
 from metisfl_reports.result_files.figures import svg_of
@@ -23,7 +23,10 @@ def validation_files(document: ValidationDocument) -> dict[str, str]:
         "": estimate_rows([document.overall] if document.overall else [], classes),
         "_sites": estimate_rows(labelled.sites, classes),
         "_subgroups": estimate_rows(document.subgroups, classes),
-        "_gains": estimate_rows(labelled.gains),
+        "_gains": [
+            line | {"verdict": verdict(line["metric"], float(line["lower"]), float(line["upper"]))}
+            for line in estimate_rows(labelled.gains)
+        ],
         "_calibration": [
             {"class": label, **fields_of(each)}
             for label, bins in zip(labels, document.calibration, strict=False)

@@ -15,13 +15,11 @@ import numpy as np
 
 from metisfl.api.documents import Estimate, ValidationRow
 from metisfl.api.views import Block, Note, ResultView
-from metisfl.display.intervals import supported_digits
 from metisfl.metrics.intervals import scale_of
 from metisfl.text import listed, plural
 from metisfl_analyses.distributions import critical_value
-from metisfl_analyses.presenting import table
 from metisfl_analyses.regression.heterogeneity import variance_between
-from metisfl_reports.validation.view import cell, forest_plot, forest_row, metric_names
+from metisfl_reports.validation.view import estimates_table, forest_plot, metric_names
 
 SITES_FOR_RANGE = 5
 _POOLED = ("auc", "calibration_slope", "observed_expected", "rmse", "r2")
@@ -65,9 +63,9 @@ def _on_scale(name: str, estimate: Estimate) -> tuple[float, float]:
     A share of 0 or 1 has no logit, and leaving it out would bias the mean. It counts as if half an example differed.
     """
     if estimate.error:
-        # A site rounds its estimate, which may make it an end of the scale.
-        margin = (estimate.upper - estimate.lower) / 100
-        value = min(max(estimate.value, estimate.lower + margin), estimate.upper - margin)
+        value, lower, upper = estimate.numbers
+        if value in (lower, upper):  # A site has rounded it, possibly to an end of the scale.
+            value += ((lower + upper) / 2 - value) / 50
         return scale_of(name).forward(value), estimate.error**2
     examples = math.log(0.025) / math.log(1 - (estimate.upper - estimate.lower))
     return math.copysign(math.log(2 * examples + 1), estimate.value - 0.5), 2 + 1 / (examples + 0.5)
@@ -121,29 +119,13 @@ def left_out_methods(sites: Sequence[ValidationRow]) -> str:
 
 
 def _blocks(sites: Sequence[ValidationRow]) -> Iterator[Block]:
-    names = pooled_names(sites)
-    means, ranges = ([row.metrics for row in pooled_rows(sites)] + [{}, {}])[:2]
-    rows = [[row.label, str(row.examples), *(cell(row.metrics.get(name)) for name in names)] for row in sites]
-    if means:
-        rows.append(["pooled", "", *(cell(means.get(name)) for name in names)])
-    if ranges:
-        rows.append(["at a new site", "", *(_range_text(ranges.get(name)) for name in names)])
-    yield from table(["site", "examples", *names], rows)
-
-    for name in names:
-        lines = [forest_row(row.label, row.metrics.get(name), str(row.examples)) for row in sites]
-        if name in means:
-            lines.append(forest_row("Pooled", means[name], mark="Diamond"))
-        if name in ranges:
-            line = forest_row("At a new site", ranges[name], mark="Range")
-            lines.append(line.model_copy(update={"text": _range_text(ranges[name])}))
-        caption = "Each site with a model trained without it. Pooled: random effects, with the Hartung-Knapp interval."
-        yield forest_plot(name, lines, name, caption)
+    names, summaries = pooled_names(sites), pooled_rows(sites)
+    yield from estimates_table("site", [*sites, *summaries], names)
+    caption = "Each site with a model trained without it. Pooled: random effects, with the Hartung-Knapp interval."
+    if len(summaries) > 1:
+        caption += " At a new site: the prediction interval."
+    yield from (forest_plot(name, sites, summaries, name, caption) for name in names)
     if withheld := [row.label for row in sites if not row.metrics]:
         yield Note(text=f"not pooled, because of too few events or no permission for intervals: {listed(withheld)}")
-    if not ranges:
+    if len(summaries) < 2:
         yield Note(text=f"the range to expect at a new site needs {SITES_FOR_RANGE} sites with an interval")
-
-
-def _range_text(estimate: Estimate | None) -> str:
-    return "–" if estimate is None else " to ".join(supported_digits(*estimate.numbers)[1:])

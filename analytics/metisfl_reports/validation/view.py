@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
-from metisfl.api.views import Block, CalibrationPlot, DecisionCurve, ForestPlot, ForestRow, Note, ResultView
+from metisfl.api.views import Block, CalibrationPlot, DecisionCurve, ForestPlot, ForestRow, Note, ResultView, TextTable
 from metisfl.display.intervals import interval_text, metric_title, verdict
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
 from metisfl.text import plural, site_names
@@ -97,47 +97,46 @@ def _calibration_plots(document: ValidationDocument) -> Iterator[CalibrationPlot
 
 def row_blocks(kind: str, rows: Sequence[ValidationRow], overall: ValidationRow | None) -> Iterator[Block]:
     """Yield a table of the sites or the subgroups, and a forest plot of their leading metric."""
-    names = [name for name in metric_names(rows) if name in _ORDER]
-    if not names:
-        return
-    mark = "≈" if kind == "site" else ""
-    has_events = any(row.events for row in rows)
-    cells = [
-        [
-            _label(row),
-            str(row.examples),
-            *([f"{mark}{row.events}" if row.events else "–"] if has_events else []),
-            *(cell(row.metrics.get(name)) for name in names),
-        ]
-        for row in rows
-    ]
-    yield from table([kind, "examples", *(["events"] if has_events else []), *names], cells)
-    lines = [forest_row(_label(row), row.metrics.get(names[0]), str(row.examples)) for row in rows]
-    if overall and names[0] in overall.metrics:
-        lines.append(forest_row("All", overall.metrics[names[0]], str(overall.examples), mark="Diamond"))
-    yield forest_plot(names[0], lines, f"{kind}s", f"The metric of each {kind}, with its 95 % interval.")
+    if names := [name for name in metric_names(rows) if name in _ORDER]:
+        yield from estimates_table(kind, rows, names)
+        caption = f"The metric of each {kind}, with its 95 % interval."
+        yield forest_plot(names[0], rows, [overall] if overall else [], f"{kind}s", caption)
+
+
+def estimates_table(kind: str, rows: Sequence[ValidationRow], names: Sequence[str]) -> list[TextTable]:
+    columns = {kind: [_label(row) for row in rows], "examples": [str(row.examples) for row in rows]}
+    if any(row.events for row in rows):
+        mark = "≈" if kind == "site" else ""
+        columns["events"] = [f"{mark}{row.events}" if row.events else "–" for row in rows]
+    columns |= {name: [cell(row.metrics.get(name)) for row in rows] for name in names}
+    return table(list(columns), [list(cells) for cells in zip(*columns.values(), strict=True)])
 
 
 def _label(row: ValidationRow) -> str:
     return row.label if row.column is None else f"{row.column}: {row.label}"
 
 
-def forest_row(label: str, estimate: Estimate | None, counts: str = "", mark: str = "Square") -> ForestRow:
-    numbers = estimate.model_dump(exclude={"error"}) if estimate else {}
-    text = cell(estimate) if estimate else "withheld"
-    return ForestRow.model_validate({"label": label, "counts": counts, "text": text, "mark": mark, **numbers})
+def _forest_row(metric: str, row: ValidationRow, mark: str) -> ForestRow:
+    fields = {"label": _label(row), "counts": str(row.examples), "mark": mark, "text": "withheld"}
+    if estimate := row.metrics.get(metric):
+        fields |= estimate.model_dump(exclude={"error"}) | {"text": cell(estimate)}
+    return ForestRow.model_validate(fields)
 
 
-def forest_plot(metric: str, rows: list[ForestRow], part: str, caption: str) -> ForestPlot:
-    """Return the plot of a metric. Its line marks perfect calibration, or else the estimate for all."""
-    estimated = [row for row in rows if row.value is not None]
-    of_all = next((row for row in estimated if row.mark == "Diamond"), estimated[0])
+def forest_plot(
+    metric: str, rows: Sequence[ValidationRow], summaries: Sequence[ValidationRow], part: str, caption: str
+) -> ForestPlot:
+    """Return the plot of a metric. `summaries` has at most the row of all, and then that of the range at a new site."""
+    estimates = [row.metrics[metric] for row in (*summaries, *rows) if metric in row.metrics]
+    lines = [_forest_row(metric, row, "Square") for row in rows]
+    marked = zip(summaries, ("Diamond", "Range"), strict=False)
+    lines += [_forest_row(metric, row, mark) for row, mark in marked if metric in row.metrics]
     return ForestPlot(
         part=part,
         caption=caption,
         effect=_AXES.get(metric, metric.capitalize()),
         is_ratio=False,
-        neutral=1 if metric in (SLOPE, OBSERVED_EXPECTED) else of_all.value,
+        neutral=1 if metric in (SLOPE, OBSERVED_EXPECTED) else estimates[0].value,
         counts_title="Examples",
-        rows=rows,
+        rows=lines,
     )

@@ -89,7 +89,9 @@ def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_
 
 
 def test_each_site_is_left_out_in_turn_and_compare_gives_the_same_table(command, tmp_path):
-    assert re.search(rf"pooled +{INTERVAL}", command("leave-out federation.yaml --output out --no-progress --jobs 1"))
+    assert re.search(
+        rf"pooled +1200 +{INTERVAL}", command("leave-out federation.yaml --output out --no-progress --jobs 1")
+    )
     table = pd.read_csv(tmp_path / "out/publication/left-out.csv")
     models = sorted((tmp_path / "out").rglob("model.safetensors"))
     for site, model in zip(SITES, models, strict=True):

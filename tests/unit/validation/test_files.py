@@ -1,13 +1,18 @@
 """What the files of a paper and `status --sites` make of a validation."""
 
-from metisfl.api.documents import ValidationDocument, ValidationRow
+import csv
+
+from metisfl.api.documents import Estimate, ResultDocument, ValidationDocument, ValidationRow
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.metrics.intervals import Interval
 from metisfl_driver.cluster.sites import _site_cell
 from metisfl_driver.local.results.methods import _statistics
+from metisfl_driver.local.results.metrics import validation_texts
 from metisfl_reports.publication.fields import with_rounded_numbers
 from metisfl_reports.publication.validation import published_validation
 from metisfl_reports.result_files.validation import validation_files
+from metisfl_reports.validation.left_out import pooled
+from tests.support.local_samples import record
 
 INTERVAL = Interval(0.804, 0.776, 0.828, 0.08)
 
@@ -23,6 +28,28 @@ def test_files_name_sites_and_keep_exactly_the_supported_digits():
     lines = files["validation_sites.csv"].splitlines()[1:]
     assert lines == [f'"{site}",400,100,"auc",0.80,0.78,0.83,True' for site in ("ward-0", "south-0", "south-1")]
     assert all(text in files["validation_sites.svg"] for text in (">ward-0<", "0.80 (0.78 to 0.83)"))
+
+
+def test_the_file_of_gains_has_their_verdicts():
+    gains = {"auc": Interval(0.05, 0.02, 0.08, 0.01), "log_loss": Interval(0.1, 0.05, 0.15, 0.02)}
+    rows = [ValidationRow.of("north-0", 400, None, gains | {"rmse": Interval(0, -1, 1, 0.5)})]
+    files = validation_files(published_validation(validation("north-0").model_copy(update={"gains": rows})))
+    verdicts = {row["metric"]: row["verdict"] for row in csv.DictReader(files["validation_gains.csv"].splitlines())}
+    assert verdicts == {"auc": "better", "log_loss": "worse", "rmse": "cannot tell"}
+
+
+def test_the_summary_has_the_calibration_of_each_class():
+    overall = ValidationRow.of("all", 400, None, {"calibration_slope/0": INTERVAL, "observed_expected/2": INTERVAL})
+    validations = [validation(classes="abc").model_copy(update={"overall": overall})]
+    result = ResultDocument(version=3, sha256="", validations=validations)
+    document = record(3).document.model_copy(update={"result": result})
+    text = "0.80, 95 % CI 0.78 to 0.83"
+    assert validation_texts(document) == [("calibration_slope of a", text), ("observed_expected of c", text)]
+
+
+def test_an_auc_that_a_site_has_rounded_to_one_is_pooled():
+    sites = [Estimate(value=1, lower=0.9, upper=1, error=1.5), Estimate(value=0.9, lower=0.8, upper=0.95, error=0.4)]
+    assert 0.9 < pooled("auc", sites).mean.value < 1
 
 
 def test_the_method_says_how_more_than_two_classes_are_averaged():

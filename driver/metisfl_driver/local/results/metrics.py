@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 
 from metisfl.api import FederationDocument, MetricValue, ModelDocument, RoundDocument
-from metisfl.display.formatting import evaluators_name, number
-from metisfl.display.intervals import supported_digits
+from metisfl.display.formatting import evaluators_name, number, printable
+from metisfl.display.intervals import metric_title, supported_digits
 from metisfl.display.rows import partial_coverage
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
 from metisfl.spec.termination import MetricSource
@@ -67,9 +67,10 @@ def validation_texts(document: FederationDocument) -> list[tuple[str, str]]:
     for validation in document.result.validations if document.result else ():
         shown = evaluators_name if validation.source == MetricSource.EVALUATORS else str
         metrics = validation.overall.metrics if validation.overall else {}
-        for name in (name for name in (SLOPE, OBSERVED_EXPECTED, "specificity") if name in metrics):
-            if shown(name) not in known:
-                texts.append((shown(name), "{}, 95 % CI {} to {}".format(*supported_digits(*metrics[name].numbers))))
+        for name, estimate in metrics.items():
+            if name.startswith((SLOPE, OBSERVED_EXPECTED, "specificity")) and shown(name) not in known:
+                text = "{}, 95 % CI {} to {}".format(*supported_digits(*estimate.numbers))
+                texts.append((shown(printable(metric_title(name, validation.classes))), text))
         notes += [(shown("intervals"), note) for note in validation.notes]
     return texts + notes
 
