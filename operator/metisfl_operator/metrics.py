@@ -38,7 +38,7 @@ class OperatorMetrics:
         self._seconds = Histogram(
             "metisfl_operator_reconcile_seconds", "Duration of a reconciliation", registry=registry, buckets=_SECONDS
         )
-        self._refused = Counter(
+        self.refused_statuses = Counter(
             "metisfl_operator_statuses_refused",
             "Status updates that the API server rejected in part; the log lists the fields",
             registry=registry,
@@ -66,9 +66,6 @@ class OperatorMetrics:
         server = HttpServer((ALL_ADDRESSES, port), MetricsHandler.factory(self.registry))
         Thread(target=server.serve_forever, name="metrics", daemon=True).start()
         return server
-
-    def status_refused(self) -> None:
-        self._refused.inc()
 
     @contextmanager
     def reconciling(self, monotonic: Callable[[], float] = time.monotonic) -> Iterator[None]:

@@ -62,7 +62,9 @@ class Runtime:
         cache = ObjectCache(replace(client, may_write=leads), settings.namespaces)
         index: dict[Key, WatchedFederation] = {}
         metrics = OperatorMetrics(CollectorRegistry())
-        reconciler = Reconciler(cache, HttpControllerApi.create(), settings, on_refused_status=metrics.status_refused)
+        reconciler = Reconciler(
+            cache, HttpControllerApi.create(), settings, on_refused_status=metrics.refused_statuses.inc
+        )
 
         async def reconcile(key: Key) -> float | None:
             if not resync.serves(key):

@@ -257,9 +257,10 @@ class KubeClient:
         """Send a request and return the response. Raises KubeError, also for a write if `may_write` forbids it."""
         if method != "get" and not self.may_write():
             raise KubeError(0, "this replica of the operator is not the leader")
+        # The serializer returns responses as dictionaries, which the client would otherwise wrap.
         with _translated_errors():
             answer: Manifest = self.dynamic.request(
-                method, path, serializer=_plain, _request_timeout=_TIMEOUT, **parameters
+                method, path, serializer=lambda _, data: data, _request_timeout=_TIMEOUT, **parameters
             )
         return answer
 
@@ -283,11 +284,6 @@ def yaml_text(manifest: Manifest) -> bytes:
     """
     text = json.dumps(manifest, ensure_ascii=False)
     return re.sub("[\x7f-\uffff]", lambda found: f"\\u{ord(found[0]):04x}", text).encode()
-
-
-def _plain(_: DynamicClient, data: Manifest) -> Manifest:
-    """Return responses as dictionaries, which the client would otherwise wrap."""
-    return data
 
 
 def _kube_error(error: ApiException) -> KubeError:

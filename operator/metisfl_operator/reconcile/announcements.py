@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 from metisfl.api.pods import PodsReport
 from metisfl.api.transport import ControllerApiError
@@ -13,7 +14,9 @@ from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.resources.groups import instance_of
-from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.resources.metadata import Owner
+
+_Content = TypeVar("_Content")
 
 
 def instances(owner: Owner, observed: Observed) -> dict[str, str]:
@@ -32,7 +35,7 @@ def instances(owner: Owner, observed: Observed) -> dict[str, str]:
     }
     learners = {}
     for pod in observed.pods_of(names.LEARNER):
-        if any(reference.get("uid") in stateful_set_uids for reference in _owner_references(pod)):
+        if any(reference.get("uid") in stateful_set_uids for reference in pod["metadata"].get("ownerReferences", [])):
             learners[pods.learner_id(pod, owner.name)] = pod["metadata"]["uid"]
     return aggregators | learners
 
@@ -43,44 +46,36 @@ class Announcements:
     again."""
 
     controllers: ControllerApi
-    _announced: dict[str, tuple[int, dict[str, str]]] = field(default_factory=dict)
-    _reported: dict[str, tuple[int, PodsReport]] = field(default_factory=dict)
+    _sent: dict[tuple[str, str], tuple[int, object]] = field(default_factory=dict)
+    """The controller's incarnation and what it was told, by the federation's UID and the topic."""
 
     def announce(self, owner: Owner, observed: Observed) -> str:
         """Tell the controller which learner pods exist, if it responds and does not know yet.
 
         Returns the error message, or an empty string if there was no error.
         """
-        if observed.address is None or observed.document is None:
-            self._announced.pop(owner.uid, None)
-            return ""
-        current_instances = instances(owner, observed)
-        announcement = (observed.document.incarnation, current_instances)
-        if self._announced.get(owner.uid) == announcement:
-            return ""
-        try:
-            self.controllers.announce(observed.address, observed.token, current_instances)
-        except ControllerApiError as error:
-            return str(error)
-        self._announced[owner.uid] = announcement
-        return ""
+        return self._send(owner, observed, "instances", instances(owner, observed), self.controllers.announce)
 
     def report(self, owner: Owner, observed: Observed, report: PodsReport) -> str:
         """Like `announce`, for the report on the pods."""
+        return self._send(owner, observed, "pods", report, self.controllers.report_pods)
+
+    def _send(
+        self,
+        owner: Owner,
+        observed: Observed,
+        topic: str,
+        content: _Content,
+        call: Callable[[str, str | None, _Content], None],
+    ) -> str:
         if observed.address is None or observed.document is None:
-            self._reported.pop(owner.uid, None)
+            self._sent.pop((owner.uid, topic), None)
             return ""
-        current = (observed.document.incarnation, report)
-        if self._reported.get(owner.uid) == current:
-            return ""
-        try:
-            self.controllers.report_pods(observed.address, observed.token, report)
-        except ControllerApiError as error:
-            return str(error)
-        self._reported[owner.uid] = current
+        current = (observed.document.incarnation, content)
+        if self._sent.get((owner.uid, topic)) != current:
+            try:
+                call(observed.address, observed.token, content)
+            except ControllerApiError as error:
+                return str(error)
+            self._sent[owner.uid, topic] = current
         return ""
-
-
-def _owner_references(manifest: Manifest) -> Iterable[Manifest]:
-    references: list[Manifest] = manifest["metadata"].get("ownerReferences", [])
-    return references

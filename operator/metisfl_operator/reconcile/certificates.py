@@ -4,7 +4,7 @@ renewed."""
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
@@ -23,6 +23,7 @@ from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources import cert_manager
 from metisfl_operator.resources.metadata import Manifest, Owner, stamped
 from metisfl_operator.resources.secrets import (
+    Children,
     bootstrap_secrets,
     certificate_secrets,
     content_of,
@@ -35,8 +36,6 @@ from metisfl_operator.resources.secrets import (
 )
 
 _TOKEN_BYTES = 32
-
-Children = Mapping[tuple[str, str], Manifest]
 
 
 class CertificatesError(Exception):

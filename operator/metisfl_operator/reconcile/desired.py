@@ -88,6 +88,7 @@ def desired(
     retains_volume: bool = False,
 ) -> Desired:
     """Return the objects that the federation should have in this stage, fitted to those that exist."""
+    observed = observed or Observed({})
     rollout = rollout or Rollout()
     edition = rollout.edition
     plan = sources.plan
@@ -110,9 +111,7 @@ def desired(
     manifests.append(controller)
 
     # The learners. A group only grows, or gets other volumes, once the controller has read the new configuration.
-    running = None
-    if observed is not None and not _has_read(observed, configuration):
-        running = _running_replicas(observed, owner, sources)
+    running = None if _has_read(observed, configuration) else _running_replicas(observed, owner, sources)
     for group in federation.spec.learner_groups:
         if group.external or group.aggregator is not None:
             continue
@@ -132,7 +131,7 @@ def desired(
         manifests = [upgrade.pods.completed(manifest, owner) for manifest in manifests]
     if placement is not None:
         manifests = [placement.applied_to(manifest) for manifest in manifests]
-    if observed is not None and settings.network is not None:
+    if settings.network is not None:
         policies = policies_for_isolated_learners(owner, manifests, observed.other_policies, settings.network)
         manifests = [*policies, *manifests]
     conflicts = [class_conflict(manifest, observed) for manifest in manifests]

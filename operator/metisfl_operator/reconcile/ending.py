@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from metisfl.api import FederationDocument, FederationState
-from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
+from metisfl.spec.status import Condition, ConditionStatus, ConditionType, FederationStatus
 
 OUTCOMES = (ConditionType.COMPLETE, ConditionType.FAILED)
 
@@ -26,11 +26,10 @@ class Ending:
                 return None
             complete = document.state is FederationState.COMPLETE
             return cls(complete, document.reason, document.committed_rounds, document.completion_time)
-        for condition in status.conditions:
-            if condition.type in OUTCOMES and condition.status == ConditionStatus.TRUE:
-                time = status.completion_time or condition.last_transition_time
-                return cls(condition.type == ConditionType.COMPLETE, condition.reason, status.current_round or 0, time)
-        return None
+        if (outcome := outcome_of(status)) is None:
+            return None
+        time = status.completion_time or outcome.last_transition_time
+        return cls(outcome.type == ConditionType.COMPLETE, outcome.reason, status.current_round or 0, time)
 
     def is_before(self, seconds: int | None) -> bool:
         """Return whether the run has ended before this time, in seconds since the epoch."""
@@ -40,6 +39,12 @@ class Ending:
     def next_second(self) -> int:
         """The first whole second after the end. A status has no fractions of seconds."""
         return int(self.time.timestamp()) + 1
+
+
+def outcome_of(status: FederationStatus) -> Condition | None:
+    """Return the condition that reports the end of the run, if there is one."""
+    true = (condition for condition in status.conditions if condition.status == ConditionStatus.TRUE)
+    return next((condition for condition in true if condition.type in OUTCOMES), None)
 
 
 def without_ending(status: FederationStatus) -> FederationStatus:

@@ -14,12 +14,12 @@ from metisfl_operator.resources.volume import CLASS_ANNOTATION, fit_claim, has_v
 from metisfl_operator.settings import Settings
 
 
-def settings_at_start(settings: Settings, owner: Owner, observed: Observed | None) -> Settings:
+def settings_at_start(settings: Settings, owner: Owner, observed: Observed) -> Settings:
     """Return `settings` with the log format and pull policy of the existing controller.
 
     This is for a controller that only serves results, which should not restart because these settings have changed.
     """
-    stateful_set = observed.child("StatefulSet", names.controller_name(owner.name)) if observed else None
+    stateful_set = observed.child("StatefulSet", names.controller_name(owner.name))
     if not stateful_set:
         return settings
     (container, *_) = stateful_set["spec"]["template"]["spec"]["containers"]
@@ -31,9 +31,9 @@ def settings_at_start(settings: Settings, owner: Owner, observed: Observed | Non
     )
 
 
-def fit_to_existing(manifest: Manifest, observed: Observed | None) -> Manifest:
+def fit_to_existing(manifest: Manifest, observed: Observed) -> Manifest:
     """The manifest in a form that can be applied to the existing object."""
-    current = observed.child(manifest["kind"], manifest["metadata"]["name"]) if observed else None
+    current = observed.child(manifest["kind"], manifest["metadata"]["name"])
     if current is None:
         return manifest
     match manifest["kind"]:
@@ -45,7 +45,7 @@ def fit_to_existing(manifest: Manifest, observed: Observed | None) -> Manifest:
             return manifest
 
 
-def class_conflict(manifest: Manifest, observed: Observed | None) -> Problem | None:
+def class_conflict(manifest: Manifest, observed: Observed) -> Problem | None:
     """Return a problem if an existing claim has another storage class than the spec asks for, or else None.
 
     The class cannot be changed, and the operator must not delete claims. If a claim has no volume yet, the user can
@@ -53,7 +53,7 @@ def class_conflict(manifest: Manifest, observed: Observed | None) -> Problem | N
     """
     name = manifest["metadata"]["name"]
     namespace = manifest["metadata"]["namespace"]
-    current = observed.child("PersistentVolumeClaim", name) if observed else None
+    current = observed.child("PersistentVolumeClaim", name)
     if not current or manifest["kind"] != "PersistentVolumeClaim":
         return None
 
@@ -77,12 +77,12 @@ def _class_words(storage_class: str) -> str:
     return f"storage class {storage_class!r}" if storage_class else "the default storage class"
 
 
-def blocked_by_claims(claims: list[Manifest], observed: Observed | None) -> bool:
+def blocked_by_claims(claims: list[Manifest], observed: Observed) -> bool:
     """Whether a group's claims have to be replaced by claims of another storage class, and none has a volume yet.
 
     Until then, the group has no StatefulSet, which would create the claims again with the old class of its templates.
     """
-    if observed is None or not any(class_conflict(claim, observed) for claim in claims):
+    if not any(class_conflict(claim, observed) for claim in claims):
         return False
     existing = [observed.child("PersistentVolumeClaim", claim["metadata"]["name"]) for claim in claims]
     return not any(claim and has_volume(claim) for claim in existing)

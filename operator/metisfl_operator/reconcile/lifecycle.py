@@ -7,7 +7,8 @@ from enum import Enum
 
 from metisfl.api import FederationDocument
 from metisfl.spec import Federation
-from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
+from metisfl.spec.status import FederationStatus
+from metisfl_operator.reconcile.ending import outcome_of
 
 
 class Lifecycle(Enum):
@@ -49,10 +50,10 @@ def lifecycle(
         if not document.state.final:
             return Lifecycle.RUNNING
         return Lifecycle.EXPIRED if _expired(federation, document.completion_time, now) else Lifecycle.FINISHED
-    finished_generation = _finished_generation(previous)
-    if finished_generation is None:
+    outcome = outcome_of(previous)
+    if outcome is None:
         return Lifecycle.RUNNING
-    if finished_generation != federation.metadata.generation:
+    if outcome.observed_generation != federation.metadata.generation:
         # The spec has changed since then, so only the controller knows whether there is more to do.
         return Lifecycle.FINISHED
     return Lifecycle.EXPIRED if _expired(federation, previous.completion_time, now) else Lifecycle.FINISHED
@@ -64,15 +65,6 @@ def with_default_ttl(federation: Federation, seconds: int | None) -> Federation:
         return federation
     spec = federation.spec.model_copy(update={"ttl_seconds_after_finished": seconds})
     return federation.model_copy(update={"spec": spec})
-
-
-def _finished_generation(previous: FederationStatus) -> int | None:
-    """Return the generation for which the status reports the end of the run, or None if it reports no end."""
-    for condition in previous.conditions:
-        is_outcome = condition.type in (ConditionType.COMPLETE, ConditionType.FAILED)
-        if is_outcome and condition.status == ConditionStatus.TRUE:
-            return condition.observed_generation
-    return None
 
 
 def _expired(federation: Federation, ended: datetime | None, now: datetime) -> bool:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
@@ -83,10 +84,6 @@ def is_ours(manifest: Manifest) -> bool:
     return bool(manifest.get("spec", {}).get("managedBy", MANAGER) == MANAGER)
 
 
-def _now() -> datetime:
-    return datetime.now(UTC)
-
-
 @dataclass
 class Memory:
     """Information about one federation that is kept between passes, to send fewer requests. Times are those of
@@ -107,7 +104,7 @@ class Reconciler:
     kube: Kube
     controllers: ControllerApi
     settings: Settings
-    now: Callable[[], datetime] = _now
+    now: Callable[[], datetime] = lambda: datetime.now(UTC)
     monotonic: Callable[[], float] = time.monotonic
     on_refused_status: Callable[[], None] = lambda: None
     """Called when the API server has refused a part of a status."""
@@ -135,7 +132,10 @@ class Reconciler:
         # Read the spec, and take over the objects that a restore has left without an owner.
         meta = manifest["metadata"]
         owner = Owner(name, namespace, meta["uid"], meta["creationTimestamp"], instance=instance_of(manifest))
-        federation = self._parse(owner, manifest)
+        with self._reporting_invalid_spec(owner, manifest):
+            federation = parse_federation(manifest)
+            if problems := cluster_problems(federation):
+                raise SpecError(problems)
         if problem := take_over(self.kube, owner, federation):
             self._report_blocked(owner, manifest, problem.reason, [problem.message])
             return ACTIVE_SECONDS
@@ -153,8 +153,11 @@ class Reconciler:
             words = f"this operator does not know {', '.join(unknown)}, which the spec has set; upgrade the operator"
             self._report_blocked(owner, manifest, Reason.NEWER_RELEASE_NEEDED, [words])
             return ACTIVE_SECONDS
-        situation = self._with_masks(situation)
-        self._check_fixed_fields(situation)
+        with self._reporting_invalid_spec(owner, manifest):
+            situation = replace(situation, federation=decide_masks(situation))
+            accepted = accepted_federation(situation.configuration)
+            if accepted is not None and (changes := immutable_changes(accepted, situation.federation)):
+                raise SpecError(changes)
         situation = choose_pod_settings(self.kube, situation, self.settings)
         if step := needed_upgrade(situation, self.settings):
             self._report_blocked(owner, manifest, Reason.UPGRADE_NEEDED, [step])
@@ -260,31 +263,14 @@ class Reconciler:
             log.warning("%s/%s: pods were not announced: %s", owner.namespace, owner.name, announce_error)
         return refused
 
-    def _parse(self, owner: Owner, manifest: Manifest) -> Federation:
-        """Parse the Federation. If it is invalid, report that and raise InvalidFederationError."""
+    @contextmanager
+    def _reporting_invalid_spec(self, owner: Owner, manifest: Manifest) -> Iterator[None]:
+        """Report a SpecError in the status, and raise InvalidFederationError instead."""
         try:
-            federation = parse_federation(manifest)
-            if problems := cluster_problems(federation):
-                raise SpecError(problems)
+            yield
         except SpecError as error:
             self._report_blocked(owner, manifest, Reason.INVALID_SPEC, error.problems)
             raise InvalidFederationError(str(error)) from error
-        return federation
-
-    def _with_masks(self, situation: Situation) -> Situation:
-        """Add the default masks. If the spec cannot have them, report that and raise InvalidFederationError."""
-        try:
-            return replace(situation, federation=decide_masks(situation))
-        except SpecError as error:
-            self._report_blocked(situation.owner, situation.manifest, Reason.INVALID_SPEC, error.problems)
-            raise InvalidFederationError(str(error)) from error
-
-    def _check_fixed_fields(self, situation: Situation) -> None:
-        """If an edit has changed a field that cannot change, report that and raise InvalidFederationError."""
-        accepted = accepted_federation(situation.configuration)
-        if accepted is not None and (changes := immutable_changes(accepted, situation.federation)):
-            self._report_blocked(situation.owner, situation.manifest, Reason.INVALID_SPEC, changes)
-            raise InvalidFederationError("; ".join(changes))
 
     def _report_and_schedule(self, situation: Situation, previous: FederationStatus) -> float:
         """Write the status, and return the seconds until the next pass."""

@@ -20,16 +20,11 @@ def write_status(kube: Kube, owner: Owner, status: FederationStatus) -> str:
     try:
         kube.merge_status(manifest)
     except KubeError as error:
-        refused = _refused_parts(error)
+        # The parts of the status with an invalid field, such as `metrics` for status.metrics[0].value.
+        refused = {match[1] for field in error.fields if (match := re.match(r"status\.(\w+)", field))}
         if not refused or "conditions" in refused:
             raise
         removals = dict.fromkeys(refused)  # In a merge patch, None removes a field.
         kube.merge_status({**manifest, "status": {**manifest["status"], **removals}})
         return str(error)
     return ""
-
-
-def _refused_parts(error: KubeError) -> set[str]:
-    """Return the parts of the status with an invalid field, such as `metrics` for status.metrics[0].value."""
-    matches = [re.match(r"status\.(\w+)", field) for field in error.fields]
-    return {match[1] for match in matches if match}

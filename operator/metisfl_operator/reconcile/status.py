@@ -43,6 +43,8 @@ def status_of(situation: Situation) -> FederationStatus:
     """Return the status. If the controller does not respond, its last figures are kept, as its volume still exists."""
     document = situation.document
     previous = situation.previous
+    target_metric = situation.federation.spec.termination.target_metric
+    target = target_metric.name if target_metric else None
     figures: dict[str, Any] = {
         "current_round": previous.current_round,
         "metrics": previous.metrics,
@@ -54,7 +56,7 @@ def status_of(situation: Situation) -> FederationStatus:
         "completion_time": previous.completion_time,
     }
     if document is not None:
-        figures = _figures(document, _target_metric_name(situation))
+        figures = _figures(document, target)
     serving = situation.stage in (Lifecycle.RUNNING, Lifecycle.FINISHED)
     min_contributors = default_contributors(situation.federation)
     return FederationStatus(
@@ -63,7 +65,7 @@ def status_of(situation: Situation) -> FederationStatus:
         max_rounds=_max_rounds(situation),
         default_masks=DefaultMasksStatus(min_contributors=min_contributors) if min_contributors else None,
         learners=_learners(situation),
-        evaluators=_evaluators(situation),
+        evaluators=_evaluators(situation, target),
         endpoint=situation.endpoint if serving else None,
         **figures,
     )
@@ -181,7 +183,7 @@ def _metric_status(metric: MetricValue) -> MetricStatus:
     return MetricStatus(name=metric.name, value=decimal_text(metric.value), error=error, lower=lower, upper=upper)
 
 
-def _evaluators(situation: Situation) -> EvaluatorsStatus | None:
+def _evaluators(situation: Situation, target: str | None) -> EvaluatorsStatus | None:
     """Return the status of the evaluators, or None if the spec has none.
 
     Without new metrics, the last ones are kept.
@@ -199,7 +201,7 @@ def _evaluators(situation: Situation) -> EvaluatorsStatus | None:
     metrics = previous.metrics if previous else []
     version = previous.version if previous else None
     if document is not None and document.evaluator_metrics:
-        metrics = _metrics(document.evaluator_metrics, _target_metric_name(situation))
+        metrics = _metrics(document.evaluator_metrics, target)
         version = document.evaluator_metrics[0].version
     return EvaluatorsStatus(
         desired=desired,
@@ -215,11 +217,6 @@ def _max_rounds(situation: Situation) -> int | None:
     """Return the limit on rounds, if it applies. The API server fills in the default for every kind of federation."""
     spec = situation.federation.spec
     return spec.termination.max_rounds if spec.kind.facts.has_rounds and spec.parent is None else None
-
-
-def _target_metric_name(situation: Situation) -> str | None:
-    target = situation.federation.spec.termination.target_metric
-    return target.name if target else None
 
 
 def _learners(situation: Situation) -> LearnersStatus:

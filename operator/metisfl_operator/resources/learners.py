@@ -91,18 +91,14 @@ def learner_claims(owner: Owner, group: LearnerGroup, replicas: int) -> list[Man
                 **metadata(owner, claim_of(pod.STATE_VOLUME, workload, ordinal), labels),
                 "annotations": class_annotation(group.storage.storage_class_name),
             },
-            "spec": _claim_spec(group.storage),
+            "spec": claim_spec(group.storage.size, group.storage.storage_class_name),
         }
         for ordinal in range(replicas)
     ]
 
 
 def _claim_template(storage: LearnerStorage) -> Manifest:
-    return {"metadata": {"name": pod.STATE_VOLUME}, "spec": _claim_spec(storage)}
-
-
-def _claim_spec(storage: LearnerStorage) -> Manifest:
-    return claim_spec(storage.size, storage.storage_class_name)
+    return {"metadata": {"name": pod.STATE_VOLUME}, "spec": claim_spec(storage.size, storage.storage_class_name)}
 
 
 def _code(

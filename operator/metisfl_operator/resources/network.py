@@ -47,7 +47,7 @@ def network_policies(owner: Owner, federation: Federation, settings: NetworkSett
     dns_rule = _to_dns(settings)
     learner_egress = None
     if settings.learner_egress is not None:
-        learner_egress = [dns_rule, _to_controller(owner), *settings.learner_egress]
+        learner_egress = [dns_rule, _to_controller(owner.name), *settings.learner_egress]
     return [
         _policy(
             owner,
@@ -90,7 +90,7 @@ def policies_for_isolated_learners(
             if not any(lists_port(rule, port, "UDP") for rule in rules for port in settings.dns_ports):
                 without_dns.append(labels[names.LABEL_GROUP])
 
-    needs = [("to-controller", isolated, _to_controller(owner)), ("to-dns", without_dns, _to_dns(settings))]
+    needs = [("to-controller", isolated, _to_controller(owner.name)), ("to-dns", without_dns, _to_dns(settings))]
     return [_egress_policy(owner, purpose, groups, rule) for purpose, groups, rule in needs if groups]
 
 
@@ -114,9 +114,9 @@ def _to_dns(settings: NetworkSettings) -> Manifest:
     }
 
 
-def _to_controller(owner: Owner) -> Manifest:
-    pods = {"podSelector": {"matchLabels": names.selector_labels(owner.name, names.CONTROLLER)}}
-    return {"to": [pods], "ports": [_tcp(names.GRPC_PORT)]}
+def _to_controller(federation: str, port: int = names.GRPC_PORT) -> Manifest:
+    pods = {"podSelector": {"matchLabels": names.selector_labels(federation, names.CONTROLLER)}}
+    return {"to": [pods], "ports": [_tcp(port)]}
 
 
 def _is_exposed(federation: Federation) -> bool:
@@ -150,8 +150,7 @@ def _initial_model_egress(initial: InitialModelSpec) -> list[Manifest]:
     if initial.url is not None:
         return [{"ports": [_tcp(_port_of(initial.url))]}]
     if initial.federation is not None:
-        pods = {"podSelector": {"matchLabels": names.selector_labels(initial.federation, names.CONTROLLER)}}
-        return [{"to": [pods], "ports": [_tcp(names.HTTP_PORT)]}]
+        return [_to_controller(initial.federation, names.HTTP_PORT)]
     return []
 
 
@@ -166,10 +165,7 @@ def _port_of(url: str) -> int:
 
 def _parent_egress(parent: ParentSpec | None) -> list[Manifest]:
     """Return the rule that lets the aggregator in the controller's pod reach its parent."""
-    if parent is None:
-        return []
-    pods = {"podSelector": {"matchLabels": names.selector_labels(parent.federation, names.CONTROLLER)}}
-    return [{"to": [pods], "ports": [_tcp(names.GRPC_PORT)]}]
+    return [] if parent is None else [_to_controller(parent.federation)]
 
 
 def _policy(

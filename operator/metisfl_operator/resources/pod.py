@@ -86,10 +86,7 @@ def template(
     meta = {"labels": {**options.pod_labels, **labels}}
     if all_annotations:
         meta["annotations"] = all_annotations
-    return {
-        "metadata": meta,
-        "spec": full_spec,
-    }
+    return {"metadata": meta, "spec": full_spec}
 
 
 def _init_container(given: Manifest) -> Manifest:

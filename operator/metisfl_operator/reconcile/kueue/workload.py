@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from datetime import datetime
 
 from metisfl.spec import API_GROUP
 from metisfl_operator import names
+from metisfl_operator.reconcile.reasons import valid_reason
 from metisfl_operator.resources.metadata import Manifest, Owner, decorated, digest, metadata
 
 WORKLOAD = "Workload"
@@ -125,10 +125,7 @@ class Workload:
         # An eviction explains more than a pending reservation, so its reason and its message come first.
         pending = {} if self.has_quota else self.condition("QuotaReserved")
         messages = dict.fromkeys(condition["message"] for condition in (evicted, pending) if condition.get("message"))
-        reason = (evicted or pending).get("reason", "")
-        is_valid_reason = re.fullmatch("[A-Za-z][A-Za-z0-9]{0,62}", reason) is not None
-        if not is_valid_reason:
-            reason = "Pending"
+        reason = valid_reason((evicted or pending).get("reason", "")) or "Pending"
         return reason, "; ".join(messages) or "Kueue has not looked at it yet; if this lasts, check that Kueue runs"
 
     def released(self, now: datetime) -> Manifest:
