@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import NamedTuple
 
-from metisfl.host.files import write_private
 from metisfl.text import listed
 from metisfl_coordinator.folder import Attendance, Progress, Request, State
 from metisfl_coordinator.settings import CoordinatorSpec
@@ -76,19 +74,9 @@ def deliver(events: Iterable[Event], spec: CoordinatorSpec, root: Path) -> None:
 
     Raises OfferError if the command fails, and OSError. The next call then begins with the same event.
     """
-    file = root / "notified"
-    delivered: set[str] = set()
-    with suppress(FileNotFoundError):
-        delivered = set(file.read_text(encoding="utf-8", errors="replace").splitlines())
-    for event in events:
-        if event.key in delivered:
-            continue
-        # Written first, so that a full disk does not make the command run again and again.
-        write_private(file, "\n".join(sorted(delivered)).encode())
+    for event in notifying.undelivered(((event.key, event) for event in events), root):
         if spec.notify:
             notifying.send(spec.notify, _document(event, spec.host), root)
-        delivered.add(event.key)
-        write_private(file, "\n".join(sorted(delivered)).encode())
 
 
 def _document(event: Event, host: str) -> dict[str, str]:

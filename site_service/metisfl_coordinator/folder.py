@@ -25,13 +25,12 @@ from typing import TypeVar
 from pydantic import AwareDatetime, ValidationError
 
 from metisfl.host.files import write_private
-from metisfl.sites.policy import read_object
-from metisfl.spec import SpecError
 from metisfl.spec.fields import SpecModel
 from metisfl_coordinator.settings import Coordinator, CoordinatorSpec
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.daemon import service_lock
+from metisfl_site.offers.settings import read
 
 FEDERATION = "federation.yaml"
 """The name of the Federation file in a revision."""
@@ -201,10 +200,7 @@ class CoordinatorFolder:
                 f"{self.root} has no {file.name}; name the coordinator's folder with --dir, or create one with "
                 "`metisfl coordinator init`"
             )
-        try:
-            return read_object(file, Coordinator, "Coordinator", "file of a coordinator").spec
-        except SpecError as error:
-            raise OfferError(f"{file}: {'; '.join(error.problems)}") from error
+        return read(file, Coordinator, "Coordinator", "file of a coordinator").spec
 
     def names(self) -> list[str]:
         """Return the names of the studies. Raises OSError."""

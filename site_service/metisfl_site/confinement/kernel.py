@@ -17,15 +17,11 @@ SET_NO_NEW_PRIVILEGES = 38
 def call(function: str, *arguments: int | bytes | None) -> int:
     """Call a function of the C library, and return its result. Raises OSError if that is negative."""
     c_function = getattr(ctypes.CDLL(None, use_errno=True), function)
-    result = int(c_function(*map(_c_argument, arguments)))
+    result = int(c_function(*(ctypes.c_long(each) if isinstance(each, int) else each for each in arguments)))
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, f"{function}: {os.strerror(number)}")
     return result
-
-
-def _c_argument(argument: int | bytes | None) -> ctypes.c_long | bytes | None:
-    return ctypes.c_long(argument) if isinstance(argument, int) else argument
 
 
 def prctl(option: int, first: int, second: int = 0) -> None:

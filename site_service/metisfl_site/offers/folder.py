@@ -22,7 +22,7 @@ studies/KEY/            the only folder that a study's learner needs
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, MutableSet
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -425,9 +425,6 @@ class SiteFolder:
     def is_served(self) -> bool:
         """Return whether a service is running for this folder."""
         return service_lock.is_held(self.root)
-
-    def serving(self) -> AbstractContextManager[bool]:
-        return service_lock.taken(self.root)
 
     @contextmanager
     def _locked(self) -> Iterator[None]:

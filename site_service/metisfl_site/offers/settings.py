@@ -145,10 +145,10 @@ class Site(SpecModel):
     spec: SiteSpec
 
 
-def read(path: Path, model: type[_Object], kind: str) -> _Object:
+def read(path: Path, model: type[_Object], kind: str, what: str = "file of a site") -> _Object:
     """The object in a YAML file. Raises OfferError."""
     try:
-        return read_object(path, model, kind, "file of a site")
+        return read_object(path, model, kind, what)
     except SpecError as error:
         raise OfferError(f"{path}: {'; '.join(error.problems)}") from error
 

@@ -356,11 +356,7 @@ class Study:
 def labels(studies: Sequence[Study]) -> dict[str, str]:
     """What a steward calls each study, by its key: the name, or the id if another study has the same name."""
     names = [study.name for study in studies]
-    label_by_key = {}
-    for study in studies:
-        is_unique = names.count(study.name) == 1
-        label_by_key[study.key] = study.name if is_unique else study.id
-    return label_by_key
+    return {study.key: study.name if names.count(study.name) == 1 else study.id for study in studies}
 
 
 def meant(text: str, studies: Sequence[Study], now: datetime, digest: str = "") -> Study:

@@ -10,7 +10,7 @@ from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_site.offers import folder, records, review
-from metisfl_site.offers.daemon import attempts
+from metisfl_site.offers.daemon import attempts, service_lock
 from metisfl_site.offers.serving import service
 from metisfl_site.offers.serving.learners import JoinEnding
 from metisfl_site.offers.studies import State
@@ -82,7 +82,7 @@ class Stage(Consortium):
         return self.folder.study(key)
 
     def command(self, *arguments, status=0):
-        with self.folder.serving():
+        with service_lock.taken(self.folder.root):
             return self.site(SITE, *arguments, status=status)
 
     def accept(self, study, *options):

@@ -30,6 +30,7 @@ from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.tasks.local import LocalTerms
 from metisfl_site.offers import OfferError, review
 from metisfl_site.offers.conflicts import conflicts
+from metisfl_site.offers.daemon import service_lock
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.format import keys
 from metisfl_site.offers.format.code import files_of
@@ -366,7 +367,7 @@ def test_a_study_that_waits_for_its_turn_says_so(group, monkeypatch):
         folder.decide(name, "approve", folder.study(name).offer.digest)
     service.Service(folder).step()
     assert "one    approved" in group.site("site-a", "list")  # Nothing runs without the service.
-    with folder.serving():
+    with service_lock.taken(folder.root):
         listed = group.site("site-a", "list")
     assert "one    running" in listed
     assert "two    approved  values    spec.maxRunning is reached; it waits for one to end" in listed

@@ -5,10 +5,15 @@ from __future__ import annotations
 import json
 import subprocess
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
+from typing import TypeVar
 
+from metisfl.host.files import write_private
 from metisfl_site.offers import OfferError
+
+_Event = TypeVar("_Event")
 
 _SECONDS = 30
 
@@ -36,3 +41,22 @@ def send(command: Sequence[str], event: dict[str, str], directory: Path) -> None
             raise OfferError(
                 f"{command[0]} has ended with status {process.returncode} ({first_output}); it will be tried again"
             )
+
+
+def undelivered(events: Iterable[tuple[str, _Event]], root: Path) -> Iterator[_Event]:
+    """Yield each event whose key is not noted in `root`, and note the key once the caller asks for the next event.
+
+    So if the caller raises, the next call begins with the same event. Raises OSError.
+    """
+    file = root / "notified"
+    delivered: set[str] = set()
+    with suppress(FileNotFoundError):
+        delivered = set(file.read_text(encoding="utf-8", errors="replace").splitlines())
+    for key, event in events:
+        if key in delivered:
+            continue
+        # Written first, so that a full disk does not make the command run again and again.
+        write_private(file, "\n".join(sorted(delivered)).encode())
+        yield event
+        delivered.add(key)
+        write_private(file, "\n".join(sorted(delivered)).encode())

@@ -25,12 +25,8 @@ class Statement(SpecModel):
 
     def rows(self) -> list[tuple[str, str]]:
         """The label and the text of each field that is set, on one line."""
-        rows = []
-        for name, label in _LABELS.items():
-            text = getattr(self, name)
-            if text:
-                rows.append((label, " ".join(text.split())))
-        return rows
+        texts = {label: getattr(self, name) for name, label in _LABELS.items()}
+        return [(label, " ".join(text.split())) for label, text in texts.items() if text]
 
 
 def statement_of(federation: Federation) -> Statement | None:

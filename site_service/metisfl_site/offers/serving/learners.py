@@ -170,8 +170,7 @@ def _key_options(folder: SiteFolder, dataset: Dataset, terms: StudyTerms) -> lis
 
 
 def _sharing_options(dataset: Dataset) -> list[str]:
-    options = []
-    options += [f"--accept={fault}" for fault in dataset.accept or ()]
+    options = [f"--accept={fault}" for fault in dataset.accept or ()]
     if dataset.share_errors:
         options.append("--share-errors")
     if not dataset.share_metrics:

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from datetime import datetime
 
-from metisfl.host.files import write_private
 from metisfl.sites.budget_file import RecordError
 from metisfl.sites.row_history import RowHistory
 from metisfl_site.offers import OfferError
@@ -85,17 +83,7 @@ def deliver(folder: SiteFolder, site: Site) -> None:
     Raises OfferError if the command fails, and OSError. The next call then begins with the same event. All keys are
     kept, because a journal that was restored or begun anew gets its entries back in another order.
     """
-    file = folder.root / "notified"
     entries = folder.entries()
-    delivered_keys = set[str]()
-    with suppress(FileNotFoundError):
-        delivered_keys = set(file.read_text(encoding="utf-8", errors="replace").splitlines())
-    for number, entry in enumerate(entries):
-        if entry.key in delivered_keys:
-            continue
-        # Written first, so that a full disk does not make the command run again and again.
-        write_private(file, "\n".join(sorted(delivered_keys)).encode())
-        if site.spec.notify and (event := notice(site.metadata.name, entry, entries[number + 1 :])):
+    for number in notifying.undelivered(((entry.key, number) for number, entry in enumerate(entries)), folder.root):
+        if site.spec.notify and (event := notice(site.metadata.name, entries[number], entries[number + 1 :])):
             notifying.send(site.spec.notify, event, folder.root)
-        delivered_keys.add(entry.key)
-        write_private(file, "\n".join(sorted(delivered_keys)).encode())
