@@ -40,7 +40,7 @@ from metisfl_controller.aggregation.registry import kernels_of
 from metisfl_controller.aggregation.rule import Staged
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
 from metisfl_controller.aggregation.rules.mean import MeanOptions
-from metisfl_controller.cpus import available_cpus
+from metisfl_controller.cgroups import available_cpus
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.transfers.staging import StagingPool
 from metisfl_controller.transfers.uploads import Upload

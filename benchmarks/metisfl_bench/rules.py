@@ -26,7 +26,7 @@ from metisfl_bench.processes import BenchError
 from metisfl_controller.aggregation.kernels import runtime
 from metisfl_controller.aggregation.registry import kernels_of, rule_of
 from metisfl_controller.aggregation.rule import Rule, RuleContext, Staged
-from metisfl_controller.cpus import available_cpus
+from metisfl_controller.cgroups import available_cpus
 
 RULES = tuple(rule for rule in AggregationRule if rule not in (AggregationRule.SCAFFOLD, AggregationRule.CUSTOM))
 """The rules that can be measured. Scaffold is left out, because it is FedAvg of uploads that have two sections."""

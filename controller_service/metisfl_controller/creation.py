@@ -24,6 +24,7 @@ from metisfl_controller.aggregation.compiler_process import CompilerProcess
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.memory import ModelMemory, default_budget, largest_budget, streams_that_fit
 from metisfl_controller.aggregation.registry import kept_bytes, learner_state, maker_of_state, max_slots, stored_updates
+from metisfl_controller.cgroups import available_memory
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.assembly import assemble_conductor
 from metisfl_controller.conductor.conductor import Conductor
@@ -31,7 +32,6 @@ from metisfl_controller.conductor.requests.requested_round import RequestedRound
 from metisfl_controller.conductor.resuming import load
 from metisfl_controller.conductor.versions.served_versions import travelling_models
 from metisfl_controller.configuration import Configuration
-from metisfl_controller.memory_limit import available_memory
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.settings import Settings

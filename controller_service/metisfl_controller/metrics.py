@@ -60,8 +60,8 @@ class ControllerMetrics:
         def counter(name: str, text: str, *names: str, registry: CollectorRegistry | None = registry) -> Counter:
             return Counter(name, text, ("federation", *names), registry=registry)
 
-        def histogram(name: str, text: str) -> Histogram:
-            return Histogram(name, text, ("federation",), registry=round_registry, buckets=_SECONDS).labels(**labels)
+        def histogram(name: str, text: str, buckets: Sequence[float] = _SECONDS) -> Histogram:
+            return Histogram(name, text, ("federation",), registry=round_registry, buckets=buckets).labels(**labels)
 
         self.round = gauge("metisfl_round", "Current round, or the last committed one if none is open").labels(**labels)
         self.model_version = gauge("metisfl_model_version", "Newest committed model version").labels(**labels)
@@ -69,24 +69,21 @@ class ControllerMetrics:
         self.round_seconds = histogram(
             "metisfl_round_seconds", "Duration of a round, from its first task to its commit"
         )
-        self.round_deadline = Gauge(
+        self.round_deadline = gauge(
             "metisfl_round_deadline_timestamp_seconds",
             "Start of the open round, or end of its wait for sites or working learners, plus roundDeadlineSeconds, in "
             "seconds since the epoch; 0 if none is open",
-            ("federation",),
             registry=round_registry,
         ).labels(**labels)
         self.aggregation_seconds = histogram(
             "metisfl_aggregation_seconds", "Time spent aggregating the updates of a round"
         )
         self.commit_seconds = histogram("metisfl_commit_seconds", "Time to write and sync a model version")
-        self.update_staleness = Histogram(
+        self.update_staleness = histogram(
             "metisfl_update_staleness",
             "Number of versions that were committed while an update was trained; 0 in synchronous rounds",
-            ("federation",),
-            registry=round_registry,
-            buckets=_STALENESS,
-        ).labels(**labels)
+            _STALENESS,
+        )
 
         self._learners = gauge(
             "metisfl_learners",

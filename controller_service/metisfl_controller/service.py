@@ -20,7 +20,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from metisfl.api.warnings import WarningReason
 from metisfl.host.durability import make_directory
-from metisfl.host.files import replacing
+from metisfl.host.files import write_text
 from metisfl.host.listening import listen
 from metisfl.logs import ContextLogger
 from metisfl.settings import SettingsError
@@ -184,8 +184,7 @@ async def _serve_until_stopped(
     stop_task = asyncio.create_task(stop.wait())
     endpoints = {"grpc": str(grpc_address), "http": str(http_address)}
     if settings.endpoint_file:
-        with replacing(settings.endpoint_file) as file:
-            file.write(json.dumps(endpoints).encode())
+        write_text(settings.endpoint_file, json.dumps(endpoints))
     log.info("serving", extra=endpoints)
 
     try:
@@ -283,8 +282,7 @@ def _stored_uid(state_dir: Path, new: bool) -> str:
         if not uid:
             uid_in_history = None if new else federation_of(state_dir)
             uid = uid_in_history or str(uuid.uuid4())
-            with replacing(path) as file:
-                file.write(uid.encode())
+            write_text(path, uid)
         return uid
     except OSError as error:
         raise StateError(f"cannot use the state directory {state_dir}: {error}") from error

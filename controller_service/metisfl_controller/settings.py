@@ -11,7 +11,7 @@ from metisfl.host.files import TextError, read_text
 from metisfl.logs import LogFormat
 from metisfl.settings import SettingsError, SettingsReader, parse_integer
 from metisfl.variables import ControllerVariable as Variable
-from metisfl_controller.cpus import available_cpus
+from metisfl_controller.cgroups import available_cpus
 
 
 @dataclass(frozen=True)

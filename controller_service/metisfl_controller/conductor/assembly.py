@@ -51,8 +51,7 @@ from metisfl_controller.conductor.versions.upload_validation import UploadValida
 from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.metrics import ControllerMetrics
-from metisfl_controller.output.delivery import Delivery
-from metisfl_controller.output.urls import open_destination
+from metisfl_controller.output.delivery import Delivery, open_destination
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
@@ -205,7 +204,6 @@ def assemble_conductor(
         specs=specs,
         versions=versions,
         connections=connections,
-        monitor=monitor,
         privacy=privacy,
         delivery=delivery,
         background=background,

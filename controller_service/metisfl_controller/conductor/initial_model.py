@@ -15,7 +15,6 @@ from metisfl.wire.model_files import preparation_in
 from metisfl.wire.tensor_files import read_header
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.learners.connections import Connections
-from metisfl_controller.conductor.monitoring.monitor import Monitor
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.conductor.specs import Specs
 from metisfl_controller.conductor.versions.versions import Versions
@@ -35,7 +34,6 @@ class InitialModelAdoption:
     specs: Specs
     versions: Versions
     connections: Connections
-    monitor: Monitor
     privacy: PrivacyAccount
     delivery: Delivery
     background: Background

@@ -23,7 +23,9 @@ from metisfl.spec import Federation
 from metisfl.spec.output import OutputSpec, OutputVersions
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.output.destination import Destination, DestinationError, ExistsError, ForbiddenError
+from metisfl_controller.output.folder import Folder
 from metisfl_controller.output.lineage import LINEAGE_FILE, delivered_by, lineage
+from metisfl_controller.output.object_store import ObjectStore
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import Outcome, StoredVersion
 from metisfl_reports.publication import publication_of
@@ -340,6 +342,11 @@ class Delivery:
                 f"{LINEAGE_FILE} exists but cannot be read: grant the credentials read access"
             ) from error
         target.readable = True
+
+
+def open_destination(url: str, folder: str) -> Destination:
+    """Open the `folder` below a URL. Raises DestinationError."""
+    return Folder(url, folder) if url.startswith("file:") else ObjectStore(url, folder)
 
 
 async def _write_text(target: _Target, name: str, text: str) -> None:

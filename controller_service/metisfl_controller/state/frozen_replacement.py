@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import replace
-from pathlib import Path
 from typing import BinaryIO
 
 from metisfl.host.durability import sync
@@ -16,6 +15,8 @@ from metisfl.host.files import write_text
 from metisfl.wire.tensor_files import mapped
 from metisfl_controller.state.models import write_tensors
 from metisfl_controller.state.store import Store
+
+_MARKER = "replacing-frozen"
 
 
 def replace_frozen(store: Store, file: BinaryIO) -> None:
@@ -32,14 +33,15 @@ def replace_frozen(store: Store, file: BinaryIO) -> None:
         first_name, _ = min(differing)
         raise ValueError(f"tensor '{first_name}' is missing, unknown, or of another dtype or shape")
 
-    write_text(_marker(store), "")
+    write_text(store.directory / _MARKER, "")
     write_tensors(store.frozen, {name: arrays[name] for name in expected}, {})
     finish_replacement(store)
 
 
 def finish_replacement(store: Store) -> None:
     """Make the history match the file, if a replacement has begun. Raises OSError."""
-    if not _marker(store).exists():
+    marker = store.directory / _MARKER
+    if not marker.exists():
         return
     snapshot = store.snapshot()
     assert snapshot.layout is not None
@@ -47,9 +49,5 @@ def finish_replacement(store: Store) -> None:
     with store.frozen.open("rb") as file:
         frozen = replace(snapshot.unsent.frozen, sha256=hashlib.file_digest(file, "sha256").hexdigest())
     store.record_unsent(snapshot.layout, replace(snapshot.unsent, frozen=frozen))
-    _marker(store).unlink()
+    marker.unlink()
     sync(store.directory)
-
-
-def _marker(store: Store) -> Path:
-    return store.directory / "replacing-frozen"

@@ -62,8 +62,7 @@ def _insert_participants(database: sqlite3.Connection, record: RoundRecord) -> N
         )
         if report.used_examples:
             used_examples.append((record.number, learner, report.used_examples))
-    for learner in record.lost:
-        participants.append((record.number, learner, "lost", 0, 0, 0.0, "{}"))
+    participants += [(record.number, learner, "lost", 0, 0, 0.0, "{}") for learner in record.lost]
 
     database.executemany(
         "INSERT INTO participants (round, learner, standing, examples, batches, seconds, metrics) "

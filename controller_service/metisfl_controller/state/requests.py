@@ -9,6 +9,8 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from metisfl.api.requests import RoundRequest
 from metisfl.host.files import write_text
 
+_FILE = "request.json"
+
 
 class StoredRequest(BaseModel):
     """An aggregator's request, which is written before its model is committed as `base_version`. `deadline_at` is in
@@ -23,14 +25,14 @@ class StoredRequest(BaseModel):
 
 def write_request(directory: Path, request: StoredRequest) -> None:
     """Store the request in place of an earlier one. Raises OSError."""
-    write_text(_file(directory), request.model_dump_json())
+    write_text(directory / _FILE, request.model_dump_json())
 
 
 def read_request(directory: Path, newest: int | None) -> StoredRequest | None:
     """Return the stored request, or None if there is none or its model was not committed. `newest` is the newest
     version. Raises OSError."""
     try:
-        request = StoredRequest.model_validate_json(_file(directory).read_bytes())
+        request = StoredRequest.model_validate_json((directory / _FILE).read_bytes())
     except (FileNotFoundError, ValidationError):
         # The aggregator will repeat the request.
         return None
@@ -39,8 +41,4 @@ def read_request(directory: Path, newest: int | None) -> StoredRequest | None:
 
 def forget_request(directory: Path) -> None:
     """Remove the stored request, so that the group trains again if it is repeated. Raises OSError."""
-    _file(directory).unlink(missing_ok=True)
-
-
-def _file(directory: Path) -> Path:
-    return directory / "request.json"
+    (directory / _FILE).unlink(missing_ok=True)

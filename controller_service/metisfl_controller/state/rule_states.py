@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Mapping, Set
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -159,8 +158,7 @@ class RuleStates:
         """Remove the states that are no longer needed, after a commit."""
         outdated = self._database.execute(f"SELECT version FROM rule_states WHERE {outdated_states(self._database)}")
         for (version,) in outdated.fetchall():
-            with suppress(FileNotFoundError):
-                (self._directory / rule_state_file(version)).unlink()
+            (self._directory / rule_state_file(version)).unlink(missing_ok=True)
             self._database.execute("DELETE FROM rule_states WHERE version = ?", (version,))
         self._versions = self._read_versions()
 

@@ -11,7 +11,7 @@ import os
 import sqlite3
 import time
 from collections.abc import Iterator, Mapping, Sequence, Set
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from types import MappingProxyType
 from typing import BinaryIO
@@ -494,8 +494,7 @@ class Store:
         stored_rows = self._database.execute("SELECT version FROM versions WHERE stored ORDER BY version").fetchall()
         for (version,) in stored_rows[: -self.keep_versions]:
             if version not in keep:
-                with suppress(FileNotFoundError):
-                    (self.directory / "models" / model_file(version)).unlink()
+                (self.directory / "models" / model_file(version)).unlink(missing_ok=True)
                 self._database.execute("UPDATE versions SET stored = 0 WHERE version = ?", (version,))
         self._rule_states.prune()
         if self.format >= INSTRUCTED_VERSIONS:

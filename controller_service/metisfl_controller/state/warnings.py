@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from metisfl.api import WarningDocument
 from metisfl.api.warnings import WarningReason
+from metisfl.display.formatting import printable
 from metisfl.faults import Fault
 from metisfl.logs import ContextLogger
 from metisfl.wire.limits import MAX_WARNING_CHARACTERS
@@ -122,4 +123,4 @@ def _one_line(text: str) -> str:
     if len(text) > MAX_WARNING_CHARACTERS:
         half = (MAX_WARNING_CHARACTERS - 1) // 2
         text = f"{text[:half]}…{text[-half:]}"
-    return "".join(character if character.isprintable() else "?" for character in text)
+    return printable(text)

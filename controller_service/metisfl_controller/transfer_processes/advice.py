@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from metisfl_controller.cgroups import available_cpus
 from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.cpus import available_cpus
 
 SAMPLE_SECONDS = 1.0
 

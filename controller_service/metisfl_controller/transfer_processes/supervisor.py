@@ -13,7 +13,7 @@ from typing import Any
 from metisfl.api.warnings import WarningReason
 from metisfl.logs import ContextLogger
 from metisfl.settings import SettingsError
-from metisfl_controller.memory_limit import available_memory
+from metisfl_controller.cgroups import available_memory
 from metisfl_controller.open_files import max_connections
 from metisfl_controller.server.call_limits import StreamHandler
 from metisfl_controller.settings import Address, Settings

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from metisfl_controller.cpus import available_cpus
+from metisfl_controller.cgroups import available_cpus
 from metisfl_controller.transfers.shared_memory import OtherProcesses
 
 LOOP_SHARE = 0.4

@@ -28,11 +28,11 @@ from metisfl.logs import logger
 from metisfl.text import plural
 from metisfl.time_limits import HANG_SECONDS
 from metisfl.wire.held import difference_sections
+from metisfl_controller.cgroups import available_cpus
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.monitoring.final_version.account import Population
 from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.configuration import Configuration
-from metisfl_controller.cpus import available_cpus
 from metisfl_controller.creation import create_conductor
 from metisfl_controller.custom_classes import load_all
 from metisfl_controller.libraries import allow_scipy

@@ -16,7 +16,7 @@ from metisfl.host.files import write_private
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Layout, TensorSpec, aligned_zeros
 from metisfl_controller.aggregation.contributions import Contributions
-from metisfl_controller.output.urls import open_destination
+from metisfl_controller.output.delivery import open_destination
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.security.issued import Issued
 from metisfl_controller.security.store import SecurityStore

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from metisfl.settings import SettingsError
-from metisfl_controller.cpus import available_cpus
+from metisfl_controller.cgroups import available_cpus
 from metisfl_controller.settings import Address, Settings
 
 NEEDED = {"METISFL_FEDERATION_FILE": "/f.yaml", "METISFL_STATE_DIR": "/state"}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -80,11 +80,7 @@ class Serving:
 
         # The previous base is no longer needed, because its round has closed.
         self.base = None
-        content = model
-        if not encoding.codec.lossless:
-            content = await self.engine.run(
-                lambda: conversions.encode(encoding, model, self.committed.allocate(encoding.nbytes))
-            )
+        content = await self._in_codec(encoding, model, self.committed.allocate)
         # A mean of finite models is finite. A model plus a mean of updates may not be, and neither may its narrower
         # form.
         if transport.updates and (flaw := await self.engine.flaw(encoding, content)):
@@ -130,10 +126,14 @@ class Serving:
         if not models or (encoding := self.committed.download_of(1).model).codec is not Codec.FLOAT16:
             return
         for name, model in models.items():
-            content = self.committed.allocate_mapped(encoding.nbytes)
-            await self.engine.run(partial(conversions.encode, encoding, model, content))
+            content = await self._in_codec(encoding, model, self.committed.allocate_mapped)
             if flaw := await self.engine.flaw(encoding, content):
                 raise CodecError(f"'{name}': {_encoding_error(encoding, flaw)}")
+
+    async def _in_codec(self, encoding: Encoding, model: Buffer, allocate: Callable[[int], Buffer]) -> Buffer:
+        if encoding.codec.lossless:
+            return model
+        return await self.engine.run(lambda: conversions.encode(encoding, model, allocate(encoding.nbytes)))
 
     async def _read_back(self, version: int, name: str = GLOBAL_MODEL) -> GlobalModel | None:
         """Encode a version from its file, with the same result as before. Raises StateError."""
@@ -144,14 +144,7 @@ class Serving:
 
             sections = self.committed.download_of(version)
             transport = self.committed.transport
-            encoding = sections.model
-            content = model
-            if not encoding.codec.lossless:
-                content = await self.engine.run(
-                    lambda: conversions.encode(encoding, model, self.committed.allocate_mapped(encoding.nbytes))
-                )
-
-            contents = [content]
+            contents = [await self._in_codec(sections.model, model, self.committed.allocate_mapped)]
             if sections.control is not None:
                 # Learners do not train from older versions, but only evaluate them, which needs no control variate.
                 contents.append(await asyncio.to_thread(self.committed.allocate_mapped, sections.control.nbytes))

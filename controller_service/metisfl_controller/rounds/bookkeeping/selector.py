@@ -86,7 +86,8 @@ class Selector:
                 metrics = {**candidate.metrics, **report.metrics}
                 self._known[task.learner] = replace(candidate, metrics=metrics, seconds=report.seconds)
             case m.Evaluated(learner, _, report) if report.metrics:
-                self._update_metrics(learner, report.metrics)
+                candidate = self._candidate(learner)
+                self._known[learner] = replace(candidate, metrics={**candidate.metrics, **report.metrics})
             case _:
                 pass
 
@@ -95,10 +96,6 @@ class Selector:
         candidate = self._candidate(learner)
         if candidate.last_round != round:
             self._known[learner] = replace(candidate, last_round=round, rounds=candidate.rounds + 1)
-
-    def _update_metrics(self, learner: str, metrics: Mapping[str, float]) -> None:
-        candidate = self._candidate(learner)
-        self._known[learner] = replace(candidate, metrics={**candidate.metrics, **metrics})
 
     def _candidate(self, learner: str) -> Candidate:
         return self._known.get(learner) or Candidate(learner)

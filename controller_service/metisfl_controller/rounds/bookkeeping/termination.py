@@ -12,9 +12,6 @@ from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
-from metisfl_controller.rounds.policies.termination.max_active_time import MaxActiveTime
-from metisfl_controller.rounds.policies.termination.max_duration import MaxDuration
-from metisfl_controller.rounds.policies.termination.max_rounds import MaxRounds
 from metisfl_controller.rounds.policies.termination.plateau import PlateauWatch
 from metisfl_controller.rounds.policies.termination.target import TargetMetric
 from metisfl_controller.rounds.policies.termination.too_few_learners import TooFewLearners
@@ -67,7 +64,6 @@ class Termination:
 
     def adopt(self, plan: Plan) -> None:
         """Apply a changed plan, also to all earlier metrics."""
-        self._rounds = MaxRounds(plan.max_rounds, "round" if plan.buffering is None else "version")
         self._too_few = TooFewLearners(plan.min_learners, plan.too_few_learners)
         self._plan = plan
         self._judgements: dict[type, _Judgement] = {}
@@ -75,17 +71,27 @@ class Termination:
 
     def relax(self, plan: Plan) -> None:
         """Apply only the time limits of a changed plan. A time without enough learners goes on counting."""
-        self._duration = MaxDuration(plan.max_duration)
-        self._active = MaxActiveTime(plan.max_active)
+        self._max_duration = plan.max_duration
+        self._max_active = plan.max_active
         self._too_few = replace(self._too_few, minimum=plan.min_learners, seconds=plan.too_few_learners)
 
     def by_rounds(self, version: int) -> Conclusion | None:
-        """Return a conclusion if the newest version is the last one."""
-        return self._rounds.judge(version)
+        """Return a conclusion if the newest version is the last one. Round r creates version r."""
+        plan = self._plan
+        if version < plan.max_rounds:
+            return None
+        unit = "round" if plan.buffering is None else "version"
+        return Conclusion(RunReason.MAX_ROUNDS_REACHED, f"all {plan.max_rounds} {unit}s are done")
 
     def by_time(self, started_at: float | None, now: float, active_seconds: float = 0.0) -> Conclusion | None:
-        """Return a conclusion if a time limit has been reached."""
-        return self._duration.judge(started_at, now) or self._active.judge(active_seconds)
+        """Return a conclusion if a time limit has been reached. `started_at` is when the first round began, possibly
+        with an earlier controller, or None before that."""
+        duration, active = self._max_duration, self._max_active
+        if duration is not None and started_at is not None and now - started_at >= duration:
+            return Conclusion(RunReason.MAX_DURATION_REACHED, f"{duration:g} seconds have passed")
+        if active is not None and active_seconds >= active:
+            return Conclusion(RunReason.MAX_ACTIVE_TIME_REACHED, f"the run has been active for {active:g} seconds")
+        return None
 
     def by_ready_learners(self, ready: Collection[str], now: float, awaited: Collection[str] = ()) -> Conclusion | None:
         """Return a conclusion if there have been too few learners for too long. Call this at every step."""

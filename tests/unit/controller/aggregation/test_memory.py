@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from metisfl.wire.layout import Layout, aligned_zeros
-from metisfl_controller import memory_limit
+from metisfl_controller import cgroups
 from metisfl_controller.aggregation import mapped
 from metisfl_controller.aggregation.mapped import MappedFile, is_mapped, mapped_zeros, release
 from metisfl_controller.aggregation.memory import (
@@ -28,7 +28,7 @@ from metisfl_controller.aggregation.memory import (
     default_budget,
     sums_bytes,
 )
-from metisfl_controller.memory_limit import available_memory
+from metisfl_controller.cgroups import available_memory
 
 MIB = 1 << 20
 GIB = 1 << 30
@@ -159,7 +159,7 @@ def machine(tmp_path: Path, groups: str, **limits: str) -> tuple[Path, Path]:
 def test_the_smallest_limit_around_the_process(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, groups: str, limits: dict[str, str], expected: int
 ) -> None:
-    monkeypatch.setattr(memory_limit, "physical_memory", lambda: 16 * GIB)
+    monkeypatch.setattr(cgroups, "physical_memory", lambda: 16 * GIB)
     assert available_memory(*machine(tmp_path, groups, **limits)) == expected
 
 

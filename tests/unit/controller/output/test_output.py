@@ -20,11 +20,10 @@ from metisfl.spec import parse_federation
 from metisfl.spec.output import OutputSpec, OutputVersions
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.output import delivery as module
-from metisfl_controller.output.delivery import Delivery, wanted
+from metisfl_controller.output.delivery import Delivery, open_destination, wanted
 from metisfl_controller.output.destination import DestinationError, ExistsError, ForbiddenError
 from metisfl_controller.output.lineage import delivered_by, lineage, spec_digest
 from metisfl_controller.output.object_store import ObjectStore
-from metisfl_controller.output.urls import open_destination
 from metisfl_controller.state.records import Outcome, StoredVersion
 from tests.support.waiting import until
 

@@ -14,8 +14,6 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.termination import Observed, Termination
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.policies.termination.max_duration import MaxDuration
-from metisfl_controller.rounds.policies.termination.max_rounds import MaxRounds
 from metisfl_controller.rounds.policies.termination.plateau import Plateau, PlateauWatch
 from metisfl_controller.rounds.policies.termination.target import Target, TargetMetric
 from metisfl_controller.rounds.policies.termination.too_few_learners import TooFewLearners
@@ -35,12 +33,13 @@ def first(watch: TargetMetric | PlateauWatch, series: list[float]) -> int | None
 
 
 def test_max_rounds_and_max_duration_conclude_at_their_limits() -> None:
-    assert MaxRounds(3).judge(2) is None
-    assert MaxRounds(3).judge(3)
-    assert MaxDuration(50.0).judge(None, 1000.0) is None
-    assert MaxDuration(50.0).judge(960.0, 1009.0) is None
-    assert MaxDuration(50.0).judge(960.0, 1010.0)
-    assert MaxDuration(None).judge(0.0, 1e9) is None
+    limited = Termination(plan_with(max_duration=50.0))
+    assert limited.by_rounds(98) is None
+    assert limited.by_rounds(99)
+    assert limited.by_time(None, 1000.0) is None
+    assert limited.by_time(960.0, 1009.0) is None
+    assert limited.by_time(960.0, 1010.0)
+    assert Termination(plan_with()).by_time(0.0, 1e9) is None
 
 
 @given(values, st.integers(1, 5), st.booleans())

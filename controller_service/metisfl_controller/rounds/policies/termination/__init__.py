@@ -1,1 +1,1 @@
-"""Criteria for the end of a federation, with one module for each. Pure. `bookkeeping.termination` combines them."""
+"""Criteria for the end of a federation that watch its course. Pure. `bookkeeping.termination` combines them."""
