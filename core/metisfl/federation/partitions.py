@@ -207,7 +207,7 @@ class PartitionPlan(BaseModel):
         file = _ControllerFile.model_validate_json(text)
         plan = cls(count=file.count, offsets=file.offsets, sizes=dict.fromkeys(file.offsets, 0))
         # It does not say which partitions are in use, so treat all as used.
-        return plan.used_by({_group_of_block(name): plan.count for name in plan.offsets})
+        return plan.used_by({_parse_block(name)[0]: plan.count for name in plan.offsets})
 
     def for_controller(self) -> dict[str, Any]:
         """Content of METISFL_PARTITION_PLAN: `{"count": 4, "offsets": {"silo-a": 0, "silo-b": 2}}`.
@@ -227,10 +227,6 @@ def without_partitions(rooms: Mapping[str, int]) -> str:
     if not problems:
         return ""
     return f"{', and '.join(problems)}, because the data is already divided among the others; {_ADVICE}"
-
-
-def _group_of_block(name: str) -> str:
-    return name.partition(_BLOCK_SEPARATOR)[0]
 
 
 def _parse_block(name: str) -> tuple[str, int]:

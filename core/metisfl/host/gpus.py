@@ -27,7 +27,4 @@ def _count_devices(root: Path) -> int:
     """The number of NVIDIA's GPUs. It is cached, because a simulation asks for each task."""
     # WSL has one device file for the GPUs of all makers, and this library if one is NVIDIA's.
     in_wsl = (root / "dev/dxg").exists() and (root / "usr/lib/wsl/lib/libcuda.so.1").exists()
-    devices = list(root.glob("dev/nvidia[0-9]*"))
-    if devices:
-        return len(devices)
-    return 1 if in_wsl else 0
+    return len(list(root.glob("dev/nvidia[0-9]*"))) or int(in_wsl)

@@ -16,7 +16,7 @@ from metisfl.spec.reading.validation import validate
 from metisfl.spec.reading.yaml_types import KubectlLoader, Loader
 from metisfl.user_code.entrypoints import suggest_entrypoint
 
-__all__ = ["FederationFile", "SpecError", "federation_file", "load_federation", "load_source", "parse_federation"]
+__all__ = ["FederationFile", "SpecError", "federation_file", "load_federation", "parse_federation"]
 
 
 def load_federation(path: Path, overrides: Iterable[str] = ()) -> Federation:
@@ -25,14 +25,6 @@ def load_federation(path: Path, overrides: Iterable[str] = ()) -> Federation:
     Raises SpecError if the content is invalid, and OSError if the file cannot be read.
     """
     return FederationFile.read(path).federation(overrides)
-
-
-def load_source(path: Path, config_map: str) -> dict[str, str]:
-    """Return the files in the ConfigMap of this name in a YAML file.
-
-    Raises SpecError, and OSError if it cannot be read.
-    """
-    return FederationFile.read(path).source(config_map)
 
 
 def parse_federation(document: Mapping[str, Any]) -> Federation:

@@ -8,7 +8,7 @@ import asyncio
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import numpy as np
@@ -158,7 +158,7 @@ class RealLearners(Learners):
             job = replace(job, state=state, initial_weights=initial_weights, failures=failures)
         workers = self._evaluators_workers if client is None else self._workers
         future = workers.submit(job, version)
-        return _AtWorker(workers, future, folder=folder, job=job, counts=self._counts, failures=self._failures)
+        return _AtWorker(workers, future, folder, job.learner, job.state, self._counts, self._failures)
 
     def _submit_measure(self, workers: Workers, names: Sequence[str]) -> asyncio.Future[jobs.Answer]:
         return workers.submit(jobs.Measure(names, self.introduction.description))
@@ -169,42 +169,34 @@ class RealLearners(Learners):
         return answer
 
 
+@dataclass(eq=False)
 class _AtWorker(Submitted):
     """A job that was given to the workers. Its result updates `counts` and `failures`, which all jobs share."""
 
-    def __init__(
-        self,
-        workers: Workers,
-        future: asyncio.Future[jobs.Answer],
-        folder: Path,
-        job: jobs.Execute,
-        counts: Counts,
-        failures: dict[str, int],
-    ) -> None:
-        self._workers = workers
-        self._future = future
-        self._folder = folder
-        self._learner = job.learner
-        self._state = job.state
-        self._counts = counts
-        self._failures = failures
+    workers: Workers
+    future: asyncio.Future[jobs.Answer]
+    folder: Path
+    learner: str
+    state: jobs.State
+    counts: Counts
+    failures: dict[str, int]
 
     async def result(self) -> jobs.Executed:
-        done = await self._workers.answer(self._future, jobs.Executed)
-        self._counts.real_setup_seconds += done.setup_seconds
-        self._counts.real_training_seconds += done.training_seconds
+        done = await self.workers.answer(self.future, jobs.Executed)
+        self.counts.real_setup_seconds += done.setup_seconds
+        self.counts.real_training_seconds += done.training_seconds
         if done.failures:
-            self._failures[self._learner] = done.failures
+            self.failures[self.learner] = done.failures
         else:
-            self._failures.pop(self._learner, None)
+            self.failures.pop(self.learner, None)
         return done
 
     def keep_state(self, state: jobs.State) -> None:
-        write_state(self._folder, state, self._state)
-        self._state = state
+        write_state(self.folder, state, self.state)
+        self.state = state
 
     def cancel(self) -> None:
-        self._future.cancel()
+        self.future.cancel()
 
 
 class StandIns(Learners):

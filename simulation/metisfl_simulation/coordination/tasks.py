@@ -177,7 +177,6 @@ class Tasks:
         if task.kind != pb.TASK_KIND_INITIALISE:
             version = await self._link.download(session.learner, task)
         work = session.work = self._plan_work(session, task, version, bytes_down)
-        work.bytes_down = bytes_down
         self._link.show(session.learner, ACTIVITIES[task.kind])
 
         lost_at = work.lost_at = self._time_of_loss(work)
@@ -225,37 +224,23 @@ class Tasks:
     def _plan_work(self, session: Session, task: pb.Task, version: jobs.Version | None, down: int) -> Work:
         """Return the task with the times at which its download, its training and its upload end."""
         now = self._clock.now
+        work = Work(
+            session, task, version, began_at=now, downloaded_at=now, trained_at=now, ends_at=now, bytes_down=down
+        )
         client = session.client
         if client is None or version is None:
-            return Work(session, task, version, began_at=now, downloaded_at=now, trained_at=now, ends_at=now)
+            return work
 
         bytes_per_second = self._clients.bytes_per_second.item(client)
-        downloaded_at = now + down / bytes_per_second
+        work.downloaded_at = work.trained_at = work.ends_at = now + down / bytes_per_second
         if task.kind == pb.TASK_KIND_EVALUATE:
-            return Work(
-                session,
-                task,
-                version,
-                began_at=now,
-                downloaded_at=downloaded_at,
-                trained_at=downloaded_at,
-                ends_at=downloaded_at,
-            )
+            return work
 
-        batches = self._learners.trial_batches(client) or planned_batches(task, session.learner.train_examples)
+        work.batches = self._learners.trial_batches(client) or planned_batches(task, session.learner.train_examples)
         trainings = 2 if task.local_baseline else 1
-        trained_at = downloaded_at + batches * trainings * self._clients.batch_seconds.item(client)
-        ends_at = trained_at + self._traffic.up / bytes_per_second
-        return Work(
-            session,
-            task,
-            version,
-            began_at=now,
-            downloaded_at=downloaded_at,
-            trained_at=trained_at,
-            ends_at=ends_at,
-            batches=batches,
-        )
+        work.trained_at += work.batches * trainings * self._clients.batch_seconds.item(client)
+        work.ends_at = work.trained_at + self._traffic.up / bytes_per_second
+        return work
 
     def _time_of_loss(self, work: Work) -> float | None:
         """Draw whether the client disappears during a training task, and return the time of that, or None."""

@@ -12,7 +12,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from metisfl.spec import FederationFile, SpecError, load_federation, parse_federation
-from metisfl.spec.loading import load_source
 
 VALID = """
 apiVersion: metisfl.dev/v1alpha1
@@ -286,8 +285,8 @@ def test_other_objects_in_the_file_are_left_alone(tmp_path: Path) -> None:
     text = VALID + "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: code}\ndata: {learner.py: 'x = 1'}\n"
     path = write(tmp_path, text)
     assert load_federation(path).metadata.name == "digits"
-    assert load_source(path, "code") == {"learner.py": "x = 1"}
-    assert load_source(path, "other") == {}
+    assert FederationFile.read(path).source("code") == {"learner.py": "x = 1"}
+    assert FederationFile.read(path).source("other") == {}
 
 
 @pytest.mark.parametrize("name", ["training.epochs", "spec.training.epochs"])
