@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from statistics import mean
 from typing import Any
 
 import numpy as np
@@ -40,11 +39,6 @@ class Problem:
     def sites(self) -> list[Any]:
         return self.files if len(self.files) > 1 else [self.files[0][part::_PARTS] for part in range(_PARTS)]
 
-    @property
-    def pooled(self) -> Problem:
-        """The same rows in one file."""
-        return replace(self, files=[pd.concat(self.files).sample(frac=1, random_state=0)])
-
     def error(self, answers: Any) -> float:
         """Return the RMSE of predicted numbers, or the log loss of a table with a column for each class."""
         truth = self.test[self.target].to_numpy()
@@ -69,15 +63,9 @@ class Problem:
         sites = (sites + (random.random(len(rows)) > 0.9) * random.integers(1, _PARTS, len(rows))) % _PARTS
         return replace(self, files=[rows[sites == site] for site in range(_PARTS)])
 
-    def pooled_error(self, seed: int) -> float:
-        return self._boosting_error(pd.concat(self.files), seed)
-
-    def error_alone(self, seed: int) -> float:
-        """Return the mean error of the models that each site fits to its own rows."""
-        return mean(self._boosting_error(rows, seed) for rows in self.sites)
-
-    def linear_error(self, seed: int) -> float:
-        return self.error(self.linear_answers(seed))
+    def baseline_error(self, seed: int) -> float:
+        """Return the error of the better of boosting and a linear model on the pooled rows."""
+        return min(self._boosting_error(seed), self.error(self.linear_answers(seed)))
 
     def linear_answers(self, seed: int) -> Any:
         """Return the answers of a ridge or logistic regression on the pooled rows, with a cross-validated penalty."""
@@ -105,7 +93,8 @@ class Problem:
         inputs = pd.concat([rows, self.test]).drop(columns=self.target)
         return inputs.astype(dict.fromkeys([*inputs.select_dtypes(exclude="number"), *self.codes], "category"))
 
-    def _boosting_error(self, rows: Any, seed: int) -> float:
+    def _boosting_error(self, seed: int) -> float:
+        rows = pd.concat(self.files)
         inputs = self._inputs(rows)
         for name in inputs.select_dtypes("category"):
             commonest = inputs[name][: len(rows)].value_counts().index[:_MOST_CATEGORIES]
@@ -196,9 +185,7 @@ EXPORTS = (
     Source("stevedata", "gss_wages", "realrinc", codes=("occ10",), most_rows=10_000),
     Source("lme4", "InstEval", "y", dropped=("s",), codes=("d", "dept"), most_rows=15_000),
     Source("openintro", "birds", "time_of_day", dropped=("opid", "remarks", "date"), most_rows=8000),
-    Source("modeldata", "pd_speech", "class"),
     Source("modeldata", "permeability_qsar", "permeability"),
-    Source("dslabs", "tissue_gene_expression", "y"),
 )
 """Tables with skewed costs and counts, with codes, with hundreds of values in a category, or with many columns."""
 
