@@ -110,7 +110,7 @@ def save_encoder():
 @pytest.mark.slow
 def test_a_frozen_encoder_stays_as_it_is_and_its_head_predicts(capsys):
     save_encoder()
-    train(tickets(300), "--target team --pretrained base", rounds=32, settings="--set table.text.frozenEncoder=true")
+    train(tickets(300), "--target team --pretrained base", rounds=62, settings="--set table.text.frozenEncoder=true")
     before, after = load_file("mine/pretrained.safetensors"), load_file("trained/final.safetensors")
     changed = {name for name in before if not torch.equal(before[name], after[name])}
     assert changed == {"head.weight", "head.bias"}
@@ -147,7 +147,7 @@ def test_an_encoder_predicts_a_number_from_texts_and_other_columns():
         return rows.assign(cost=1000 + rows.amount + 80 * (rows.team == "billing")).drop(columns="team")
 
     save_encoder()
-    train(with_cost(tickets(600)), "--target cost --pretrained base", rounds=30)
+    train(with_cost(tickets(600)), "--target cost --pretrained base", rounds=60)
     new_rows = with_cost(tickets(100, seed=1))
     errors = metisfl.predict("trained", new_rows).columns["prediction"] - new_rows.cost
     assert errors.std() < 28  # That is the error without the amount. Without the text, it is 40.

@@ -15,7 +15,7 @@ spec:
   training:
     seed: 0  # The same seed repeats a run on this machine.
     # First the head learns from the frozen network's features, with the gradient of all sites' examples.
-    gradientSteps: {localRounds: 0, count: 30, learningRate: "0.01"}
+    gradientSteps: {localRounds: 0, count: 60, learningRate: "0.005"}
     # Later rounds fine-tune the network with these settings.
     epochs: 1
     batchSize: 16
@@ -27,7 +27,7 @@ spec:
   termination:
     # The run ends when a round of fine-tuning has not lowered the held-out loss by more than minDelta.
     plateau: {metric: loss, goal: Minimise, rounds: 1, minDelta: "0.005"}
-    maxRounds: 60
+    maxRounds: 90
   # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
   ttlSecondsAfterFinished: 3600
   learnerGroups: GROUPS
