@@ -210,6 +210,8 @@ class LearnerContext:
     reporter: Reporter = field(default_factory=Reporter, repr=False, compare=False, kw_only=True)
     row_tally: RowTally = field(default_factory=RowTally, repr=False, compare=False, kw_only=True)
     ignored_settings: dict[str, str] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
+    # A simulation passes these on to the client's next instance, so that it need not compute them again.
+    kept_features: dict[tuple[str, int], Any] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
 
     @property
     def values(self) -> Mapping[str, Any]:

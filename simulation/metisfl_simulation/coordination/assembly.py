@@ -102,7 +102,7 @@ class Coordination:
         self._clock = SimulatedClock(self._tally.epoch)
         self._conductor: Conductor | None = None
         self._sums = ClientSums(request.scenario.clients, request.folder.learner_states)
-        self._slow_setup_noted = False
+        self._may_advise_cache = True
         self._warnings = NewWarnings()
 
     async def run(self) -> Ended | DiskError:
@@ -158,6 +158,8 @@ class Coordination:
             conductor = conductor or await self._start_conductor(stack)
 
             introduction = await workers.answer(introducing, jobs.Introduction)
+            # Each instance of such a learner builds and loads a pretrained network, which no cache can hold.
+            self._may_advise_cache = not introduction.needs_initial_model
             if not introduction.repeatable:
                 conductor.committed.warnings.add("LearnerNotRepeatable", _NOT_REPEATABLE)
             if introduction.uses_gpu and self._request.one_worker_per_gpu:
@@ -325,8 +327,8 @@ class Coordination:
         usual_setup_seconds = USUAL_SETUP_SECONDS * (counts.tasks + self._scenario.capacity)
         tolerated_seconds = max(SLOW_SETUP_SECONDS, usual_setup_seconds, 2 * counts.real_training_seconds)
         is_setup_slow = counts.real_setup_seconds > tolerated_seconds
-        if is_setup_slow and not self._slow_setup_noted:
-            self._slow_setup_noted = True
+        if is_setup_slow and self._may_advise_cache:
+            self._may_advise_cache = False
             self._send(Note(_SLOW_SETUP))
 
     def _status(self) -> Status:

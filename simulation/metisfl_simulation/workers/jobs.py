@@ -86,6 +86,7 @@ class Introduction:
     """Whether a new instance trains like one that is kept."""
 
     uses_gpu: bool = False
+    needs_initial_model: bool = False
 
     initial_weights: Weights | None = None
     """The weights of the first instance in a process, as in a run. Later instances have others if the user's module

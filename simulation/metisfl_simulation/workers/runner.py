@@ -88,6 +88,8 @@ class Runner:
         """The tables of the clients that have answered a question, until the statistics are known."""
         self._rows: KeptRows = {}
         """The files that were read for the statistics, so that tasks need not read them again."""
+        self._features: dict[str, dict[tuple[str, int], Any]] = {}
+        """The features that clients have computed with a pretrained network."""
         self._pooling_client = pooling_client(self._spec)
         self._examples_of_sites: list[Any] = []
 
@@ -158,6 +160,7 @@ class Runner:
                 learner_class.framework,
                 announced(learner_class.supports),
                 learner_class._evaluator_needs_own_process,
+                needs_initial_model=first.learner.needs_initial_model,
             )
             if not job.trains:
                 return introduction
@@ -355,6 +358,7 @@ class Runner:
             learner_class = load_class(entrypoint)
             context = local_context(terms, {}, folder)
             context.tables.kept.update(self._rows)
+            context.kept_features.update(self._features.get(learner, {}))
             reused_learner = None
             if pools:
                 reused_learner = construct(entrypoint, learner_class, context)
@@ -381,6 +385,8 @@ class Runner:
             self._tried.add(trial)
             self._threads = context.parameters.get("threads")
             yield prepared
+            if context.kept_features:
+                self._features[learner] = context.kept_features
 
     def _reuse_instance(
         self, learner_class: type[Learner], terms: Terms, client: LearnerContext

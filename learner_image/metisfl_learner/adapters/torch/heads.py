@@ -41,9 +41,8 @@ def standardised(features: Tensor) -> Tensor:
 
 
 class _Features(NamedTuple):
-    """The features of `examples`, under the pretrained layers that have these checksums."""
+    """The features of some examples, under the pretrained layers that have these checksums."""
 
-    examples: Batches
     layers: Mapping[str, int]
     batches: DatasetBatches
 
@@ -78,7 +77,6 @@ class PretrainedLearner(TorchLearner):
         **options: Any,
     ) -> None:
         self._collate = collate
-        self._features: dict[str, _Features] = {}
         options = {"optimizer": self._adam, "send": "trainable", **options}
         super().__init__(context, model, train, test, collate=collate, **options)
 
@@ -87,9 +85,9 @@ class PretrainedLearner(TorchLearner):
             return self.model.from_features(batch["features"]), batch["labels"]
         return super().outputs_and_targets(batch)
 
-    def load_frozen_weights(self, weights: Weights) -> None:
-        super().load_frozen_weights(weights)
-        self._features.clear()
+    def set_examples(self, train: Examples | None, test: Examples | None) -> None:
+        super().set_examples(train, test)
+        self.context.kept_features.clear()
 
     @contextmanager
     def _during_training(self, weights: Weights, task: TrainingTask) -> Iterator[Iterator[Any]]:
@@ -103,20 +101,22 @@ class PretrainedLearner(TorchLearner):
         # The fewer examples all sites have, the smaller the head's weights have to stay.
         decay = _PENALTY / (max(1, self.train_examples) * max(1, self.context.partition.count))
         head = {"params": self.model.head.parameters(), "eps": _HEAD_EPS, "weight_decay": decay}
-        pretrained = {"params": list(self._fine_tuned().values()), "lr": _PRETRAINED_RATE * learning_rate}
+        fine_tuned = [each for each in self._pretrained().values() if each.requires_grad]
+        pretrained = {"params": fine_tuned, "lr": _PRETRAINED_RATE * learning_rate}
         return torch.optim.Adam([head, pretrained], learning_rate)
 
-    def _fine_tuned(self) -> dict[str, Tensor]:
+    def _pretrained(self) -> dict[str, Tensor]:
         head = set(self.model.head.parameters())
-        return {name: each for name, each in self.model.named_parameters() if each.requires_grad and each not in head}
+        return {name: each for name, each in self.model.named_parameters() if each not in head}
 
     def _features_of(self, name: str, examples: Batches) -> DatasetBatches:
         """Return the features of the "train" or "test" examples under the weights that are loaded."""
-        layers = checksums(self._fine_tuned())
-        kept = self._features.get(name)
-        if kept is None or kept.examples is not examples or kept.layers != layers:
+        layers = checksums(self._pretrained())
+        key = name, examples.examples  # A baseline's client also has the examples of all sites.
+        kept = self.context.kept_features.get(key)
+        if kept is None or kept.layers != layers:
             batches = DatasetBatches(Columns(name, self._computed(_without_augmentation(examples.dataset))))
-            kept = self._features[name] = _Features(examples, layers, batches)
+            kept = self.context.kept_features[key] = _Features(layers, batches)
         return kept.batches
 
     @torch.no_grad()

@@ -78,6 +78,23 @@ def test_features_are_computed_once_and_again_after_fine_tuning():
     assert learner.evaluate(tuned).metrics["loss"] == pytest.approx(expected)
 
 
+def test_features_are_computed_again_for_other_frozen_layers_and_other_examples():
+    model = Network()
+    model.layers.requires_grad_(False)
+    learner = PretrainedLearner(context_with(1), model, (INPUTS, LABELS), (INPUTS[:7], LABELS[:7]))
+    weights = learner.initial_weights()
+    learner.evaluate(weights)
+
+    def check(x):
+        expected = cross_entropy(model.eval()(x), LABELS[:7]).item()
+        assert learner.evaluate(weights).metrics["loss"] == pytest.approx(expected)
+
+    learner.load_frozen_weights({name: 2 * array for name, array in learner.frozen_weights().items()})
+    check(INPUTS[:7])
+    learner.set_examples((INPUTS, LABELS), (-INPUTS[:7], LABELS[:7]))
+    check(-INPUTS[:7])
+
+
 def test_features_beyond_the_memory_are_in_a_private_file_without_a_name(monkeypatch):
     files = []
 
