@@ -256,6 +256,14 @@ def draft(
     )
 
 
+def headings_and_rows(file: Path, options: FileOptions) -> tuple[list[str], int]:
+    """Return the names of a file's columns and its number of rows, without examining the values. Raises TableError."""
+    with naming(str(file)):
+        request = ReaderArguments([], options, _check_width, lambda text: None, logged(lambda text: None))
+        sheet = examples_of(open_sheet(file, request), request, values=[])
+        return [column.name for column in _column_options(sheet.headings, options)], len(sheet.rows)
+
+
 def _refuse_other_rows(sheet: Sheet, columns: Mapping[int, _Column], options: FileOptions) -> None:
     """Raise TableError for rows that are no examples, such as units and totals. `columns` are by their positions."""
     numeric = {position: column for position, column in columns.items() if column.is_numeric}

@@ -27,10 +27,10 @@ _PROBABILITY = "probability of "
 _MASKS = "privacy.secureAggregation.type=Masks"
 
 
-def federate(problem: Problem, seed: int, folder: Path, settings: Sequence[str]) -> Any:
-    """Create the default project, and run it with `settings` for `--set`. Returns its answers for the test rows."""
+def federate(problem: Problem, seed: int, folder: Path, settings: Sequence[str], options: Sequence[str] = ()) -> Any:
+    """Create the project with `options`, and run it with `settings` for `--set`. Returns the test rows' answers."""
     task = "classification" if problem.has_classes else "regression"
-    arguments = [str(folder / "project"), "--target", problem.target, "--task", task]
+    arguments = [str(folder / "project"), "--target", problem.target, "--task", task, *options]
     for number, rows in enumerate(problem.files):
         rows.to_csv(folder / f"site{number}.csv", index=False)
         arguments += ["--data", str(folder / f"site{number}.csv")]

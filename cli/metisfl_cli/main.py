@@ -22,6 +22,7 @@ _SECTIONS = {
         "simulate": "simulate",
         "sweep": "sweep",
         "leave-out": "leave_out",
+        "price": "price",
         "data": "data",
         "submit": "submit",
         "compare": "compare",

@@ -20,8 +20,9 @@ however, needs a logit for each class. If the model has a single logit `z`, retu
 first, and `z` in the second.
 
 If the federation's metrics are differentially private and you write `evaluate` yourself, create a
-`PooledMetrics(["predictions"])` object. Pass your predictions to its `add_…` methods, in the order of the held-out
-examples. Then return the object's `sums` as `Evaluation.sums`.
+`PooledMetrics(["predictions"])` object, or `PooledMetrics(["predictions", "rmse"])` for a regression. Pass your
+predictions to its `add_…` methods, in the order of the held-out examples. Then return the object's `sums` as
+`Evaluation.sums`.
 """
 
 from __future__ import annotations
@@ -57,11 +58,14 @@ _MAX_ANSWERS = 1 << 22
 
 
 def pooled_names(names: Iterable[str], *, private: bool) -> list[str]:
-    """Return the list of metric names to pass to `PooledMetrics`. The result is `names` if `private` is false, and
-    `["predictions"]` if it is true. Pass `LearnerContext.private_metrics` as `private`. Raises ValueError if an entry
-    of `names` is not a pooled metric."""
+    """Return the list of metric names to pass to `PooledMetrics`. The result is `names` if `private` is false. If it is
+    true, the result is `["predictions"]`, or `["predictions", "rmse"]` if `names` are those of a regression. Pass
+    `LearnerContext.private_metrics` as `private`. Raises ValueError if an entry of `names` is not a pooled metric."""
     checked_names = PooledMetrics(names).names
-    return [PREDICTIONS] if private else checked_names
+    if not private:
+        return checked_names
+    is_regression = checked_names and set(checked_names) <= {"rmse", "r2"}
+    return [PREDICTIONS, "rmse"] if is_regression else [PREDICTIONS]
 
 
 class _CollectedSums(dict[str, Any]):
@@ -127,7 +131,7 @@ class PooledMetrics:
 
     @property
     def needs_scores(self) -> bool:
-        return any(name in self.names for name in (AUC, CALIBRATION, PREDICTIONS))
+        return AUC in self.names or CALIBRATION in self.names or (PREDICTIONS in self.names and not self.needs_values)
 
     @property
     def needs_segmentation(self) -> bool:
@@ -290,6 +294,8 @@ class PooledMetrics:
         targets, predicted = (array.astype(np.float64) for array in _as_columns(targets, predicted))
         if self.needs_values and targets.shape[1] == 1:
             self._keep_answers(targets[:, 0], predicted[:, 0], classes=0)
+            if self._predictions is not None:
+                self._predictions.errors.append(np.abs(targets - predicted)[:, 0])
         with np.errstate(all="ignore"):
             count = np.full(targets.shape[1], len(targets))
             squared_errors = np.square(targets - predicted).sum(axis=0)

@@ -1625,6 +1625,15 @@ spec:
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
                         description: 'Server learning rate. Default: 1 for Momentum, 0.1 for the others.'
+                      schedule:
+                        enum:
+                        - Constant
+                        - Falling
+                        type: string
+                        description: 'Constant, the default: each round has learningRate. Falling: the rate falls in a straight
+                          line to 0 after termination.maxRounds. If learners add noise for differential privacy, it is also
+                          lower the more noise there is for their number of examples, so that one learningRate suits any budget
+                          and any amount of data.'
                       momentum:
                         maxLength: 24
                         pattern: ^(0(\.[0-9]{1,12})?|[0-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
@@ -1658,6 +1667,8 @@ spec:
                     x-kubernetes-validations:
                     - rule: '!has(self.learningRate) || self.type in [''Momentum'', ''Adam'', ''Yogi'', ''Adagrad'']'
                       message: learningRate is for types Momentum, Adam, Yogi, Adagrad only
+                    - rule: '!has(self.schedule) || self.type in [''Momentum'', ''Adam'', ''Yogi'', ''Adagrad'']'
+                      message: schedule is for types Momentum, Adam, Yogi, Adagrad only
                     - rule: '!has(self.momentum) || self.type in [''Momentum'']'
                       message: momentum is for type Momentum only
                     - rule: '!has(self.beta1) || self.type in [''Adam'', ''Yogi'', ''Adagrad'']'
@@ -2825,8 +2836,9 @@ spec:
                         - Private
                         type: string
                         description: 'Exact, the default: the metrics of held-out examples have no noise. Private: each learner
-                          sends only a histogram with noise, from which accuracy, auc and the confusion matrix follow. Held-out
-                          examples then have the same guarantee as training examples.'
+                          sends only a histogram with noise, from which accuracy, auc and the confusion matrix follow, or
+                          for a regression a noisy sum for clipped_rmse. Held-out examples then have the same guarantee as
+                          training examples.'
                       evaluatedVersions:
                         maximum: 1000
                         minimum: 1

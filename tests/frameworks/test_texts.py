@@ -122,6 +122,22 @@ def test_a_frozen_encoder_stays_as_it_is_and_its_head_predicts(capsys):
 
 
 @pytest.mark.slow
+def test_a_private_head_learns_from_the_texts_of_persons():
+    save_encoder()
+    Path("mine").mkdir()
+    Path("mine/public-facts.yaml").write_text(
+        "person: customer\ncolumns:\n  team: billing, delivery\n  amount: 0 to 200, often missing\n"
+    )
+    rows = tickets(3000)[["message", "amount", "team"]].assign(customer=np.arange(3000) // 4)
+    assert "for all examples of a person" in train(rows, "--target team --pretrained base --epsilon 8", rounds=40)
+    before, after = load_file("mine/pretrained.safetensors"), load_file("trained/model.safetensors")
+    assert {name for name in before if not torch.equal(before[name], after[name])} == {"head.weight", "head.bias"}
+
+    new_rows = tickets(200, seed=1)
+    assert np.mean(metisfl.predict("trained", new_rows).columns["prediction"] == new_rows.team) > 0.75
+
+
+@pytest.mark.slow
 def test_the_export_of_an_encoder_gives_the_same_answers_in_a_pipeline():
     save_encoder()
     rows = tickets(300).drop(columns="amount")

@@ -14,8 +14,10 @@ from metisfl import faults
 from metisfl.host.extras import how_to_install, lacking
 from metisfl.user_code.entrypoints import KERAS_BACKEND
 from metisfl_cli.parameters import parameters_option
+from metisfl_cli.projects.form import FORM_FILE
 from metisfl_cli.projects.names import plain_name
 from metisfl_cli.projects.pretrained import DEFAULT_NETWORK
+from metisfl_cli.projects.private import Privacy
 from metisfl_cli.projects.tables import Choices, category_option
 from metisfl_cli.projects.template import (
     DEFAULT_NAME,
@@ -95,6 +97,18 @@ from metisfl_cli.projects.texts import DEFAULT_ENCODER
     help="Hold out rows of the whole period. If the target follows a date, you must choose this or --time.",
 )
 @click.option(
+    "--epsilon",
+    metavar="E",
+    type=click.FloatRange(0.01, 1000),
+    help="Train with differential privacy and this budget, such as 3. The command then asks for bounds and categories "
+    "in a form, because the project must not depend on the data. `metisfl price` shows what accuracy it costs.",
+)
+@click.option(
+    "--public",
+    is_flag=True,
+    help="With --epsilon: the data is public or invented, so bounds, categories and persons can be taken from it.",
+)
+@click.option(
     "--from",
     "app_folder",
     metavar="APP_FOLDER",
@@ -135,6 +149,8 @@ def new(
     no_person: bool,
     time: str | None,
     no_time: bool,
+    epsilon: float | None,
+    public: bool,
     app_folder: Path | None,
     sites: int | None,
     own_aggregation: bool | None,
@@ -157,6 +173,7 @@ def new(
       metisfl new moles --data moles --person 'patient[0-9]+'
       metisfl new heart --data heart.csv --target disease -p table.missing.chol=0
       metisfl new heart --data north.csv --data south.csv --target disease
+      metisfl new heart --data heart.csv --target disease --epsilon 3
       metisfl new visits --data days.csv --target visits --time day
       metisfl new tickets --data tickets.jsonl --target team --text message
       metisfl new moved --from my-flower-app --sites 10
@@ -168,7 +185,10 @@ def new(
     choices = Choices(
         categories, excluded, texts, person=person, no_person=no_person, time=time, no_time=no_time, accept=accept
     )
-    template = _chosen_template(framework, data, target, task, parameters, pretrained, choices)
+    if (epsilon and not data) or (public and not epsilon):
+        raise click.UsageError("--epsilon needs --data, and --public needs --epsilon")
+    privacy = Privacy(f"{epsilon:g}", form=None if public else folder / FORM_FILE) if epsilon else None
+    template = _chosen_template(framework, data, target, task, parameters, pretrained, choices, privacy)
     contents = {file: text.encode() for file, text in template.files(federation_name(folder), accept).items()}
     contents |= template.binary_files
     for file in contents:
@@ -203,10 +223,14 @@ def _move_app(
 def _print_next_steps(template: Template, framework: str, folder: Path) -> None:
     if lacking(template.extra, *template.modules):
         click.echo(f"  {how_to_install(template.extra)}")
+    if template.is_private and lacking("privacy", "opacus"):
+        click.echo(f"  {how_to_install('privacy')}")
     if framework == "keras" and lacking("keras", os.environ.get("KERAS_BACKEND") or "tensorflow"):
         click.echo(f"  {KERAS_BACKEND}")
     if not folder.samefile("."):
         click.echo(f"  cd {shlex.quote(str(folder))}")
+    if template.is_private:
+        click.echo("  metisfl check .")  # Only this command reports the values that a private run corrects.
     click.echo("  metisfl run . --output trained")
     for command in template.later_commands:
         click.echo(f"  {command}")
@@ -220,6 +244,7 @@ def _chosen_template(
     parameters: dict[str, str],
     pretrained: str | None,
     choices: Choices,
+    privacy: Privacy | None,
 ) -> Template:
     """Return the template for the kind of `data`: tables, folders of images, or none.
 
@@ -242,7 +267,7 @@ def _chosen_template(
         raise click.UsageError("--no-person excludes --person, and --no-time excludes --time")
     if tables:
         encoder = DEFAULT_ENCODER if pretrained == DEFAULT_NETWORK else pretrained
-        return for_table(tables, target, task, parameters, choices, encoder)
+        return for_table(tables, target, task, parameters, choices, encoder, privacy)
     of_tables = {
         "--category": choices.categories,
         "--exclude": choices.excluded,
@@ -255,9 +280,9 @@ def _chosen_template(
             raise click.UsageError(f"{option} describes a table; name its file with --data")
     if target or task or parameters:
         raise click.UsageError("--target, --task and -p describe a table; name its file with --data")
-    return (
-        for_images(data, choices.person, pretrained, no_person=choices.no_person) if data else for_framework(framework)
-    )
+    if not data:
+        return for_framework(framework)
+    return for_images(data, choices.person, pretrained, privacy, no_person=choices.no_person)
 
 
 def federation_name(folder: Path) -> str:

@@ -25,6 +25,7 @@ from metisfl_cli.projects.held_out import describe_time_split, unnamed_person
 from metisfl_cli.projects.large_tables import with_common_values, with_listed_numbers
 from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.pooled_rows import PooledRows
+from metisfl_cli.projects.private_tables import declared_table, with_bounds
 from metisfl_cli.projects.rare_values import without_rare_values
 from metisfl_cli.projects.spellings import describe_spellings, separate_spellings, with_one_pair
 from metisfl_cli.projects.spread_dates import names_year, spread_dates, with_spread_time
@@ -175,9 +176,24 @@ def draft_for_sites(
     counts = [len(each.numbers) for each in rows]
     of_texts = [column["name"] for column in table["columns"] if column["type"] == "Text"]
     texts = [text for each in rows for text in joined_texts(each.columns, of_texts, np.arange(len(each.numbers)))]
-    return SiteTables(
-        with_listed_numbers(table), found_parameters, counts, division, is_never_negative, time_split, evaluators, texts
-    )
+    table = with_listed_numbers(table)
+    if choices.needs_bounds:
+        table = with_bounds(table, rows)
+    return SiteTables(table, found_parameters, counts, division, is_never_negative, time_split, evaluators, texts)
+
+
+def declare_for_sites(
+    files: Sequence[Path],
+    target: str | None,
+    parameters: Mapping[str, str],
+    learners: int,
+    choices: Choices,
+    form: Path,
+) -> SiteTables:
+    """Declare the columns from the user's answers in `form`. Only the files' headings and numbers of rows are used."""
+    table, counts = declared_table(files, target, parameters, choices, form)
+    lowest = next(column.get("min", "-1") for column in table["columns"] if column["name"] == table["target"])
+    return SiteTables(table, {}, counts, Division(learners, held_out=0.2, min_count=0), float(lowest) >= 0)
 
 
 def _chosen_types(target: str | None, target_type: ColumnType | None, choices: Choices) -> dict[str, ColumnType]:

@@ -43,6 +43,8 @@ class Choices(NamedTuple):
     time: str | None = None
     no_time: bool = False
     accept: Sequence[str] = ()
+    needs_bounds: bool = False
+    """Whether numbers get the bounds of the rows, which must then be public."""
 
 
 def draft_table(
@@ -134,14 +136,16 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
     for column in drafted["columns"]:
         fields = ", ".join(_field_yaml(key, value) for key, value in column.items())
         lines.append(f"      - {{{fields}}}")
-    lines += [f"    {key}: {quoted(drafted[key])}" for key in ("target", "person", "minCount") if key in drafted]
+    lines += [
+        f"    {key}: {quoted(drafted[key])}" for key in ("target", "person", "minCount", "statistics") if key in drafted
+    ]
     if "missingIndicators" in drafted:
         lines.append("    missingIndicators: true  # A number that is often missing gets an input that says so.")
     if "text" in drafted:
         lines += ["    text:", *(f"      {key}: {value}" for key, value in drafted["text"].items())]
         if "buckets" in drafted["text"]:
             lines.append("      # minTexts: 3  # The default: a site drops the words of fewer texts or persons.")
-        else:
+        elif "frozenEncoder" not in drafted["text"]:
             lines.append("      # frozenEncoder: true  # Trains and sends only the head, also where sites allow more.")
     if "time" in drafted:
         fields = ", ".join(_field_yaml(key, value) for key, value in drafted["time"].items())

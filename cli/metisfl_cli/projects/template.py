@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +13,7 @@ import click
 from metisfl.host.extras import TABLES
 from metisfl.text import listed
 from metisfl_cli.extras import require
+from metisfl_cli.projects.form import declared_classes
 from metisfl_cli.projects.images import (
     classes_in,
     folder_of_classes,
@@ -22,6 +23,7 @@ from metisfl_cli.projects.images import (
 )
 from metisfl_cli.projects.names import site_names
 from metisfl_cli.projects.pretrained import WEIGHTS_FILE, fetch_network
+from metisfl_cli.projects.private import NEEDS_PRETRAINED, Privacy, private_replacements
 from metisfl_cli.projects.tables import Choices, quoted, table_yaml
 from metisfl_cli.projects.texts import with_encoder, with_hashed_words
 
@@ -34,6 +36,7 @@ DEFAULT_NAME = "my-federation"
 
 _TEMPLATES = Path(__file__).parent.parent / "templates"
 _EXPORT_RESULT = "metisfl model export trained"
+_GROUPS = "learnerGroups: GROUPS"
 _DIVIDING_LEARNERS = 3
 _LEAST_BATCHES = 8
 _MANY_ROWS = 5000
@@ -71,7 +74,9 @@ class Template:
 
     binary_files: Mapping[str, bytes] = field(default_factory=dict)
     shared_files: tuple[str, ...] = ()
-    """Files of other folders of templates that the project also gets."""
+    """Files of other folders of templates that the project also gets. They replace its own files of the same name."""
+
+    is_private: bool = False
 
     def files(self, name: str, accept: Sequence[str] = ()) -> dict[str, str]:
         """Return the text of each file of the project, filled in for a federation of this name and `spec.accept`."""
@@ -94,19 +99,27 @@ def for_framework(framework: str) -> Template:
     return Template(folder=framework, extra=extra, modules=(extra,))
 
 
-def for_images(folders: Sequence[Path], person: str | None, pretrained: str | None, *, no_person: bool) -> Template:
+def for_images(
+    folders: Sequence[Path], person: str | None, pretrained: str | None, privacy: Privacy | None, *, no_person: bool
+) -> Template:
     """Return the template for images. `folders` has one for each site, or a single one that is divided.
 
     `person` is the pattern that finds persons in paths, and `pretrained` the name or the folder of a network.
     """
     class_folders = [folder_of_classes(folder) for folder in folders]
-    if not (person or no_person):
-        person = pattern_of_persons(class_folders)
-    classes = classes_in(class_folders, person)
+    if privacy and not pretrained:
+        raise click.UsageError(NEEDS_PRETRAINED)
+    if privacy and privacy.form:
+        classes, person = declared_classes(privacy.form, person, no_person=no_person)
+    else:
+        if not (person or no_person):
+            person = pattern_of_persons(class_folders)
+        classes = classes_in(class_folders, person)
     click.echo(f"classes: {listed(classes)}")
-    if not (person or no_person):
+    if not (person or no_person or privacy):
         click.echo("split: by image; if a person has several images, use --person, or the metrics will be too good")
-    parameters = split_parameters(class_folders, person)
+    # With noise, one image must not decide the side of its near-duplicates.
+    parameters = {} if privacy and not person else split_parameters(class_folders, person)
     class_lines = "".join(f"    {quoted(name)},\n" for name in classes)
     replacements = {
         "CLASSES = []": f"CLASSES = [\n{class_lines}]",
@@ -121,7 +134,7 @@ def for_images(folders: Sequence[Path], person: str | None, pretrained: str | No
     elif has_large_images(class_folders[0]):
         advice = "For photographs, add --pretrained, which is usually much more accurate"
         click.echo(f"Note: this project trains a small network on images reduced to 32 × 32 pixels. {advice}", err=True)
-    return Template(
+    template = Template(
         folder="pretrained" if pretrained else "images",
         binary_files=binary_files,
         shared_files=("images/predict.py",) if pretrained else (),
@@ -129,6 +142,22 @@ def for_images(folders: Sequence[Path], person: str | None, pretrained: str | No
         modules=("torch", "PIL"),
         replacements=replacements,
         later_commands=("metisfl predict trained IMAGES", "metisfl evaluate trained TEST_FOLDER", _EXPORT_RESULT),
+    )
+    if privacy is None:
+        return template
+    settings = private_replacements(privacy.epsilon, len(classes), 0, has_persons=bool(person), is_head=True)
+    return _with_privacy(template, settings | {"  table: TABLE\n": ""})
+
+
+def _with_privacy(template: Template, settings: Mapping[str, str]) -> Template:
+    """Return the template with the federation.yaml for differential privacy, for which `settings` are replacements."""
+    storage = "      storage: {}  # It keeps the spent budget in a cluster. Remove it for an external site."
+    groups = re.sub("(?m)^    - name: .*", rf"\g<0>\n{storage}", template.replacements[_GROUPS])
+    return replace(
+        template,
+        replacements={**template.replacements, **settings, _GROUPS: groups},
+        shared_files=(*template.shared_files, "private/federation.yaml"),
+        is_private=True,
     )
 
 
@@ -143,6 +172,7 @@ def for_table(
     parameters: Mapping[str, str],
     choices: Choices,
     encoder: str | None,
+    privacy: Privacy | None = None,
 ) -> Template:
     """Return the template for tables. `files` has one for each site, or a single one that is divided.
 
@@ -151,17 +181,24 @@ def for_table(
     """
     require("tables", *TABLES)
     from metisfl.spec.table import ColumnType
-    from metisfl_cli.projects.site_tables import draft_for_sites
+    from metisfl_cli.projects.site_tables import declare_for_sites, draft_for_sites
 
     target_type = ColumnType(TASKS[task]) if task else None
     learners = _DIVIDING_LEARNERS if len(files) == 1 else 1
-    drafted, own_parameters, rows, division, is_never_negative, time_split, evaluators, all_texts = draft_for_sites(
-        files, target, target_type, parameters, learners, choices._replace(needs_texts=bool(encoder))
-    )
-    if encoder and not all_texts:
-        raise click.UsageError("--pretrained needs a folder of images in --data, or a column of texts in --text")
+    form = privacy.form if privacy else None
+    if form:
+        sites = declare_for_sites(files, target, parameters, learners, choices, form)
+    else:
+        choices = choices._replace(needs_texts=bool(encoder), needs_bounds=bool(privacy))
+        sites = draft_for_sites(files, target, target_type, parameters, learners, choices)
+    drafted, own_parameters, rows, division, is_never_negative, time_split, evaluators, all_texts = sites
     columns = {column["name"]: column for column in drafted["columns"]}
-    _show_task(columns[drafted["target"]], is_chosen=task is not None)
+    has_texts = any(column["type"] == "Text" for column in columns.values())
+    if encoder and not has_texts:
+        raise click.UsageError("--pretrained needs a folder of images in --data, or a column of texts in --text")
+    if privacy and has_texts and not encoder:
+        raise click.UsageError(NEEDS_PRETRAINED)
+    _show_task(columns[drafted["target"]], is_chosen=bool(task or form))
     if time_split:
         click.echo(time_split)
 
@@ -169,8 +206,22 @@ def for_table(
     commands = ("metisfl predict trained TABLE -o predictions.csv", "metisfl evaluate trained TABLE", _EXPORT_RESULT)
     with_data = {
         "held_out=0.2": f"held_out={division.held_out}",
+        "NEVER_NEGATIVE = False": f"NEVER_NEGATIVE = {is_never_negative}",
         **_group_replacements(site_names(files), files, parameters, own_parameters, division.learners, evaluators),
     }
+    if privacy:
+        drafted = {**drafted, "statistics": "Private"}
+        if encoder:
+            template = _for_texts(drafted, all_texts, encoder, rows_per_learner, with_data, commands)
+        else:
+            of_table = {"  table: TABLE": table_yaml(drafted), **with_data}
+            template = Template("private", "torch", ("torch",), of_table, commands, shared_files=("table/predict.py",))
+        classes = len(columns[drafted["target"]].get("values", ()))
+        settings = private_replacements(
+            privacy.epsilon, classes, sum(rows), has_persons="person" in drafted, is_head=bool(encoder)
+        )
+        return _with_privacy(template, settings)
+
     # An encoder's initial weights are written now, so its inputs cannot depend on the statistics.
     if not encoder and any(
         column["type"] == "Number" and name != drafted["target"] for name, column in columns.items()
@@ -190,7 +241,6 @@ def for_table(
         "EPOCHS": "1" if rows_per_learner >= _MANY_ROWS else "2",
         "BATCH_SIZE": str(_batch_size(rows_per_learner)),
         "    gradientSteps: STEPS\n": steps,
-        "NEVER_NEGATIVE = False": f"NEVER_NEGATIVE = {is_never_negative}",
         "LINEAR_CLASSIFIER = False": f"LINEAR_CLASSIFIER = {is_linear}",
         **with_data,
     }
@@ -284,5 +334,5 @@ def _group_replacements(
                 group_lines.append("      role: Evaluator")
     return {
         "PARAMETERS": quoted(common_parameters),
-        "learnerGroups: GROUPS": "\n".join(["learnerGroups:", *group_lines]),
+        _GROUPS: "\n".join(["learnerGroups:", *group_lines]),
     }

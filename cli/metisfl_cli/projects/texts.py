@@ -50,13 +50,15 @@ def with_encoder(drafted: Mapping[str, Any], texts: Sequence[str], source: str) 
         advice = f"For texts, --pretrained takes the name of an encoder on Hugging Face, such as {DEFAULT_ENCODER}"
         raise unusable(source, error, advice) from error
 
-    table = {**drafted, "text": {"encoding": "Raw"}}
-    features = len(Preparation(table=table, numbers={}).features)
+    is_private = "statistics" in drafted
+    table = {**drafted, "text": {"encoding": "Raw"} | ({"frozenEncoder": "true"} if is_private else {})}
+    indicated = {each["name"]: {"indicator": True} for each in drafted["columns"] if "missingIndicator" in each}
+    features = len(Preparation(table=table, numbers=indicated).features)
     weights = encoder.weights(features)
-    click.echo(f"encoder: {size(len(weights))}, of which {size(encoder.trained_bytes)} are trained and sent each round")
-    click.echo(
-        f"{encoder.cut_texts:,} of {len(texts):,} texts are cut at {encoder.length} tokens (MAX_TOKENS in network.py)"
-    )
+    trained = "no part is trained" if is_private else f"{size(encoder.trained_bytes)} are trained and sent each round"
+    click.echo(f"encoder: {size(len(weights))}, of which {trained}")
+    cut = f"{encoder.cut_texts:,} of {len(texts):,}" if texts else "long"
+    click.echo(f"{cut} texts are cut at {encoder.length} tokens (MAX_TOKENS in network.py)")
     if encoder.unknown_share > _MANY_UNKNOWN:
         show_note(
             f"the encoder does not know {encoder.unknown_share:.0%} of the texts' tokens, so it will be inaccurate. "
@@ -64,7 +66,11 @@ def with_encoder(drafted: Mapping[str, Any], texts: Sequence[str], source: str) 
         )
     if features or not classes:
         show_note("Transformers' pipeline can load the export only if texts are the only inputs, and there are classes")
-    remedy = "Only the head is trained, unless all external sites allow table.fineTuning"
+    remedy = (
+        "Noise limits that"
+        if is_private
+        else "Only the head is trained, unless all external sites allow table.fineTuning"
+    )
     _show_texts(table, "with the encoder's tokenizer", remedy)
     return {
         "  table: TABLE": table_yaml(table),

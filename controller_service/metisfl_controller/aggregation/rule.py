@@ -128,6 +128,9 @@ class RuleContext:
     step_rate: Callable[[], float | None] | None = None
     """With `training.gradientSteps`: returns the learning rate of the current round, or None if it trains locally."""
 
+    rate_factor: Callable[[int], float] | None = None
+    """With a schedule: maps the number of trained values to the current factor of the server optimiser's rate."""
+
     @classmethod
     def without_federation(
         cls, spec: AggregationSpec, encoding: Encoding, allocate: Callable[[int], Buffer], directory: Path

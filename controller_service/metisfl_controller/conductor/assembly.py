@@ -13,10 +13,12 @@ from metisfl.spec import FederationSpec
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.custom import CustomAggregationSpec
 from metisfl.spec.protocol import ProtocolType
+from metisfl.spec.server_optimizer import RateSchedule
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.codecs import Encoding
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.noisy import effective_aggregation
+from metisfl_controller.aggregation.optimizers.schedule import rate_factor
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.background import Background
@@ -30,6 +32,7 @@ from metisfl_controller.conductor.instructions import Instructions, named_model_
 from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
+from metisfl_controller.conductor.learners.member_examples import member_examples
 from metisfl_controller.conductor.learners.source_check import SourceCheck
 from metisfl_controller.conductor.learners.steps_check import StepsCheck
 from metisfl_controller.conductor.masked_metrics import MaskedMetrics
@@ -134,6 +137,10 @@ def assemble_conductor(
     steps_check: StepsCheck = StepsCheck(machine, committed, events.put, background, log)
     long_work = LongWork(machine, connections, metrics)
 
+    def falling_rate(parameters: int) -> float:
+        examples = member_examples(machine.plan, registry, committed).values()
+        return rate_factor(specs.in_effect(), machine.version or 0, examples, parameters)
+
     # The parts that turn uploads into a version.
     validator = UploadValidator(
         engine=engine,
@@ -160,7 +167,9 @@ def assemble_conductor(
         clock=clock,
         log=log,
         # The summation needs `versions`, so it is created next, and looked up when the first rule is needed.
-        rule_of=lambda encoding: _create_rule(specs.in_effect(), encoding, committed, summation, monitor, machine),
+        rule_of=lambda encoding: _create_rule(
+            specs.in_effect(), encoding, committed, summation, monitor, machine, falling_rate
+        ),
         order_of=lambda rule: order_of(
             rule, lambda: machine.participants, deterministic=specs.in_effect().aggregation.deterministic
         ),
@@ -277,6 +286,7 @@ def _create_rule(
     summation: Summation,
     monitor: Monitor,
     machine: Machine,
+    falling_rate: Callable[[int], float],
 ) -> Rule:
     """Create the rule that aggregates uploads with this encoding."""
     aggregation = effective_aggregation(spec).model_copy(update={"custom": _seeded_custom(spec)})
@@ -288,6 +298,7 @@ def _create_rule(
         warn=monitor.warn_of_rule,
         named_models=partial(named_model_files, committed.store),
         step_rate=(lambda: machine.step_rate) if spec.training.gradient_steps else None,
+        rate_factor=falling_rate if aggregation.server_optimizer.schedule is RateSchedule.FALLING else None,
     )
     rule = summation.rule_of(context)
     # With protocol Asynchronous, each version is mixed with the previous one, so the rule needs that as its base.

@@ -60,7 +60,7 @@ def _totals_with(versions: VersionTotals, metric: str) -> Iterator[tuple[MetricS
 def _confusion_matrices(versions: VersionTotals) -> list[ConfusionMatrix]:
     """Return the learners' noisy confusion matrix if it can be shown, or else that of each source."""
     version, totals = versions.get(MetricSource.LEARNERS, (0, {}))
-    if (noisy := noisy_counts(totals)) is not None and noisy.estimates()["accuracy"].is_shown:
+    if (noisy := noisy_counts(totals)) and (accuracy := noisy.estimates().get("accuracy")) and accuracy.is_shown:
         counts, error = noisy.confusion_matrix()
         return [ConfusionMatrix(version=version, source=MetricSource.LEARNERS, counts=counts, error=error)]
 

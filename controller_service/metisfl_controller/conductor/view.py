@@ -31,7 +31,14 @@ from metisfl.api.changes import Action
 from metisfl.api.documents import Caveat, LearnerState, NamedModel
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.display.caveats import derived_caveats, fault_caveats, mean_caveats, pooling_caveats, text_caveats
+from metisfl.display.caveats import (
+    derived_caveats,
+    event_caveats,
+    fault_caveats,
+    mean_caveats,
+    pooling_caveats,
+    text_caveats,
+)
 from metisfl.display.formatting import metric_order
 from metisfl.result import is_untrained
 from metisfl.spec import Federation
@@ -44,7 +51,7 @@ from metisfl_controller.conductor.monitoring.wait import quorum_advice
 from metisfl_controller.conductor.pooled_figures import pooled_figures
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.interface import RoundStatus
-from metisfl_controller.rounds.values.evaluation import Mean
+from metisfl_controller.rounds.values.evaluation import Mean, noisy_counts
 from metisfl_controller.rounds.values.names import by_number, group_of
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
@@ -297,6 +304,9 @@ def _federation_document(
     if document.state.final or document.committed_rounds:
         caveats += pooling_caveats(spec)
     caveats += _mean_caveats(conductor)
+    if document.result_version:
+        _, totals = committed.result_totals(document.result_version).get(MetricSource.LEARNERS, (0, {}))
+        caveats += event_caveats(noisy_counts(totals))
     caveats += fault_caveats(spec.accept, document.warnings)
     return document.model_copy(update={"caveats": caveats})
 

@@ -13,6 +13,7 @@ from metisfl.api.documents import BestVersion, Caveat, FederationDocument, Warni
 from metisfl.display.rows import examples_today
 from metisfl.faults import NAMES, Fault
 from metisfl.metrics.pooled import CELL_METRICS
+from metisfl.metrics.private import NoisyCounts
 from metisfl.spec import FederationSpec
 from metisfl.spec.table import TableSpec
 from metisfl.spec.termination import MetricSource
@@ -31,6 +32,7 @@ class CaveatKind(StrEnum):
     MEAN_OF_SITES = "MeanOfSites"
     MEAN_OF_EVALUATORS = "MeanOfEvaluators"
     ACCEPTED_FAULTS = "AcceptedFaults"
+    MISCOUNTED_EVENTS = "MiscountedEvents"
 
 
 UNTRAINED = Caveat(
@@ -164,6 +166,19 @@ def mean_caveats(names: Set[str], problem: str, source: MetricSource) -> list[Ca
     cause = "Sites send the counts behind these only in a masked total, unless they allow metricDetails"
     text = f"{'; '.join(effects)}. {cause}, and {problem or 'that is taken only when a run completes'}"
     return [Caveat(kind=CaveatKind.MEAN_OF_EVALUATORS if is_of_evaluators else CaveatKind.MEAN_OF_SITES, text=text)]
+
+
+def event_caveats(counts: NoisyCounts | None) -> list[Caveat]:
+    """Return the caveat of a result whose private metrics show that it predicts far too few or too many events."""
+    if counts is None or (events := counts.miscounted_events()) is None:
+        return []
+    observed, predicted = events
+    direction, bound = ("low", "most") if predicted < observed else ("high", "least")
+    text = (
+        f"as risks, the model's scores are far too {direction}: they predict at {bound} {predicted:,} events among the "
+        f"held-out examples, which have about {observed:,}. Use them only to rank, or recalibrate them"
+    )
+    return [Caveat(kind=CaveatKind.MISCOUNTED_EVENTS, text=text)]
 
 
 def fault_caveats(accept: Iterable[Fault] | None, warnings: Iterable[WarningDocument]) -> list[Caveat]:

@@ -60,6 +60,16 @@ PLURAL = "federations"
 MAX_NAME_LENGTH = 40
 MOCK_ANNOTATION = "metisfl.dev/mock"
 
+FROM_DATA_ANNOTATION = "metisfl.dev/derived-from-data"
+"""Marks a project of `metisfl new` whose files depend on the examples, which no later noise can undo."""
+
+_NOT_PRIVATE = (
+    "spec.privacy.differentialPrivacy: this project was written without --epsilon. Its files depend on the data, and "
+    "noise would ruin its model. Run `metisfl new` again with --epsilon, which adds everything that is missing: "
+    "declarations from public facts, bounds for all numbers and the target, private statistics and metrics, a smaller "
+    "model, and steps that use the whole budget"
+)
+
 
 class FederationSpec(SpecModel):
     """The desired state of a federation: what learners train, how rounds run, and when training ends."""
@@ -307,6 +317,8 @@ class Federation(BaseModel):
 
     @model_validator(mode="after")
     def _rules_hold(self) -> Self:
+        if self._is_annotated(FROM_DATA_ANNOTATION) and self.spec.noise.facts.at_learners:
+            raise BrokenConstraintsError([_NOT_PRIVATE])
         document = as_document(self)
         check(document)
         # CEL rules cannot read expressions, or check analyses within their cost limit. The operator reports these.
@@ -341,5 +353,8 @@ class Federation(BaseModel):
     @property
     def is_mock(self) -> bool:
         """Whether `metisfl run --mock` has invented its learners' rows."""
+        return self._is_annotated(MOCK_ANNOTATION)
+
+    def _is_annotated(self, name: str) -> bool:
         other_fields = self.metadata.model_extra or {}
-        return MOCK_ANNOTATION in (other_fields.get("annotations") or {})
+        return name in (other_fields.get("annotations") or {})

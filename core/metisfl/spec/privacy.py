@@ -109,8 +109,8 @@ class DifferentialPrivacySpec(SpecModel):
 
     metrics: MetricsMode | None = None
     """Exact, the default: the metrics of held-out examples have no noise. Private: each learner sends only a histogram
-    with noise, from which accuracy, auc and the confusion matrix follow. Held-out examples then have the same
-    guarantee as training examples."""
+    with noise, from which accuracy, auc and the confusion matrix follow, or for a regression a noisy sum for
+    clipped_rmse. Held-out examples then have the same guarantee as training examples."""
 
     evaluated_versions: Annotated[int, Field(ge=1, le=1000)] | None = None
     """With metrics Private: how many versions are evaluated, the last one and evenly spaced ones before it. The noise

@@ -18,6 +18,11 @@ class ServerOptimizerType(StrEnum):
     ADAGRAD = "Adagrad"
 
 
+class RateSchedule(StrEnum):
+    CONSTANT = "Constant"
+    FALLING = "Falling"
+
+
 class ServerOptimizerSpec(SpecModel):
     """How the mean of the updates changes the global model. Optimisers use that mean as a gradient. They apply to
     trainable floating-point tensors. The optimiser's state is stored with each model version."""
@@ -32,6 +37,11 @@ class ServerOptimizerSpec(SpecModel):
 
     learning_rate: PositiveDecimalString | None = None
     """Server learning rate. Default: 1 for Momentum, 0.1 for the others."""
+
+    schedule: RateSchedule | None = None
+    """Constant, the default: each round has learningRate. Falling: the rate falls in a straight line to 0 after
+    termination.maxRounds. If learners add noise for differential privacy, it is also lower the more noise there is for
+    their number of examples, so that one learningRate suits any budget and any amount of data."""
 
     momentum: DecimalBelowOne | None = None
     """For Momentum: momentum factor, at least 0 and below 1. Default: 0.9."""
@@ -75,6 +85,7 @@ class ServerOptimizerSpec(SpecModel):
 _ADAPTIVE = ("Adam", "Yogi", "Adagrad")
 _TAKERS = {
     "learningRate": ("Momentum", *_ADAPTIVE),
+    "schedule": ("Momentum", *_ADAPTIVE),
     "momentum": ("Momentum",),
     "beta1": _ADAPTIVE,
     "beta2": ("Adam", "Yogi"),

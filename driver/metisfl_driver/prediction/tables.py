@@ -115,6 +115,8 @@ class TableReader:
         behind_inputs = recipe.behind(self.inputs)
         tolerant = [column for column in columns if column.name in behind_inputs]
         strict = [column for column in columns if column.name not in behind_inputs]
+        if recipe.table.is_private:  # Its bounds were chosen without seeing the rows, so true answers can exceed them.
+            strict = without_bounds(strict)
 
         clipped: Counter[str] = Counter()
         unknown: dict[str, str] = {}

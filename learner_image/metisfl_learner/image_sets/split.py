@@ -70,7 +70,7 @@ def split_images(
     else:
         keys = {file: entry.crc32 for file, entry in _readable(context, "read", labels, index.entry).items()}
 
-    train, test = _divide(keys, context.partition_of(folder))
+    train, test = _divide(keys, context.partition_of(folder), in_turn=not context.learners_add_noise)
     if context.evaluator:
         train = []
         test = test if context.is_trained_on(folder) else list(keys)
@@ -170,12 +170,15 @@ def _keys_of_groups(
     return keys
 
 
-def _divide(keys: Mapping[Path, int], place: PartitionPlace) -> tuple[list[Path], list[Path]]:
+def _divide(keys: Mapping[Path, int], place: PartitionPlace, *, in_turn: bool) -> tuple[list[Path], list[Path]]:
     """Return the training files and the held-out files of one partition. Files with the same key stay together."""
     train = [file for file, key in keys.items() if key % _PARTS and key // _PARTS % place.count == place.index]
-    # The partitions take the held-out keys in turn, so that each gets some even if there are few.
+    # If the partitions take the held-out keys in turn, each gets some even if there are few. With noise they must not,
+    # because one image would then move all later ones to other partitions.
     held_out = list(dict.fromkeys(key for key in keys.values() if key % _PARTS == 0))
     own = set(held_out[place.index :: place.count])
+    if not in_turn:
+        own = {key for key in held_out if key // _PARTS % place.count == place.index}
     return train, [file for file, key in keys.items() if key in own]
 
 

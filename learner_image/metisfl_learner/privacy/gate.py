@@ -32,7 +32,7 @@ from metisfl.faults import Warn
 from metisfl.logs import ContextLogger
 from metisfl.metrics import calibration
 from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
-from metisfl.metrics.private import METRICS, NOISY_COUNTS
+from metisfl.metrics.private import METRICS, NOISY_COUNTS, as_squared_errors
 from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
@@ -534,16 +534,21 @@ class Gate:
         return shareable_text(error, share_text=share_text, place=place)
 
     def release_histogram(
-        self, model: Buffer, examples: int, histogram: Callable[[], Sequence[int]], warn: Warn
+        self,
+        model: Buffer,
+        examples: int,
+        histogram: Callable[[], Sequence[int]],
+        warn: Warn,
+        limit: float | None = None,
     ) -> list[pb.MetricSums]:
         """Return the noisy sums of a learner's own evaluation with private metrics, or none if they must not be sent.
-        `histogram` evaluates the model on `examples` examples."""
-        policy_allows = self._rules is None or self._rules.allows_histogram(examples)
+        `histogram` evaluates the model on `examples` examples. `limit` is `TableAccess.error_limit`."""
+        policy_allows = self._rules is None or self._rules.allows_histogram(examples, has_errors=limit is not None)
         if not (self._share_sums and policy_allows):
             warn(
                 "MetricsWithheld",
                 "private metrics are not sent with --no-sums or shareSums: false, if the policy's metrics lack one of "
-                f"{', '.join(METRICS)}, or of fewer examples than its minExamples",
+                f"{', '.join(METRICS)} or a regression's rmse, or of fewer examples than its minExamples",
             )
             return []
 
@@ -553,6 +558,8 @@ class Gate:
         if sums is None:
             warn("MetricsWithheld", "the privacy budget of the held-out examples is spent; see evaluatedVersions")
             return []
+        if limit is not None and len(sums.values) == 2:
+            sums.values[:] = as_squared_errors(sums.values, examples, limit)
         return [sums]
 
     def release_rows(self, task: pb.Task, usage: Usage | None, warn: Warn) -> int:

@@ -331,9 +331,10 @@ class PolicyRules:
             return CALIBRATION in allowed
         return metric in allowed
 
-    def allows_histogram(self, examples: int) -> bool:
-        """Return whether the histogram of private metrics may be sent."""
-        return self.allows_metric(NOISY_COUNTS) and examples >= self.min_examples
+    def allows_histogram(self, examples: int, *, has_errors: bool = False) -> bool:
+        """Return whether the histogram of private metrics may be sent. `has_errors`: it may be that of a regression."""
+        names = (NOISY_COUNTS, "rmse") if has_errors else (NOISY_COUNTS,)
+        return all(map(self.allows_metric, names)) and examples >= self.min_examples
 
     def _check_table_options(self, parameters: Mapping[str, str]) -> None:
         """Check that the federation sets no options for reading the table that could evade the policy's rules."""

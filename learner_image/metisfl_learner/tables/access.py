@@ -14,6 +14,7 @@ from metisfl.disclosure import persons
 from metisfl.faults import Warn
 from metisfl.host.extras import TABLES, lacking
 from metisfl.logs import ContextLogger
+from metisfl.metrics.private import CLIPPED_DEVIATIONS
 from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
 from metisfl_learner.tables.contribution import StatisticsNeeded
@@ -110,6 +111,9 @@ class TableAccess:
 
     outputs: int = 0
     """The number of classes of the prepared table's target, or 1 for a number."""
+
+    error_limit: float | None = None
+    """The largest error that counts in the private metric of a regression; None if the target's scale is not known."""
 
     frozen_encoder: bool = False
 
@@ -315,6 +319,7 @@ class TableAccess:
         if spec.person is not None:
             self._count_held_out(site.split, spec.min_count, statistics.min_count if statistics else 1)
         self.outputs = len(table.classes) or 1
+        self.error_limit = CLIPPED_DEVIATIONS * preparation.target.scale if preparation.target else None
         self.frozen_encoder = table.frozen_encoder
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
         if self.on_prepared is not None:

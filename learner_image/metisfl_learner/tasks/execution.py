@@ -454,9 +454,10 @@ def histogram(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress:
         predictions = sums.get(PREDICTIONS)
         if not isinstance(predictions, Predictions):
             raise ValueError(f'evaluate() must return the sums of PooledMetrics(["{PREDICTIONS}"])')
+        limit = prepared.context.tables.error_limit
         if (persons := prepared.description.persons) is not None:
-            return predictions.histogram(persons.test.rows, persons.test.of_rows)
-        return predictions.histogram(prepared.description.test_examples)
+            return predictions.histogram(persons.test.rows, persons.test.of_rows, limit)
+        return predictions.histogram(prepared.description.test_examples, limit=limit)
     except ValueError as error:
         raise LearnerError(f"privacy.differentialPrivacy.metrics is Private, so {error}") from error
 

@@ -253,7 +253,8 @@ class TaskSteps:
         prepared = self.prepared
         examples = prepared.description.test_examples
         histogram = partial(execution.histogram, prepared, task, model, self.progress)
-        sums = self.gate.release_histogram(model, examples, histogram, prepared.context.warn) if examples else []
+        limit = prepared.context.tables.error_limit
+        sums = self.gate.release_histogram(model, examples, histogram, prepared.context.warn, limit) if examples else []
         return pb.Evaluation(task_id=task.task_id, model_version=task.model_version, examples=examples, sums=sums)
 
     def _has_baseline(self) -> bool:

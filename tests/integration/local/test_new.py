@@ -184,24 +184,3 @@ def test_no_month_is_worse_than_the_one_before(tmp_path: Path, resumes: bool) ->
             print(f"{month}: {loss:.4f}, and the earlier result has {before:.4f}")
             assert loss <= before + 1e-5
         earlier.write_bytes((output / "best.safetensors").read_bytes())
-
-
-@pytest.mark.slow
-def test_private_training_with_masks_and_an_evaluator_learns_with_the_plain_network(tmp_path: Path) -> None:
-    import yaml
-    from safetensors.numpy import load_file
-
-    write_month(tmp_path / "rows.csv", MONTHS["march"])
-    run(tmp_path, "-m", "metisfl", "new", "mine", "--data", "rows.csv", "--target", "relapse")
-    document = yaml.safe_load((tmp_path / "mine/federation.yaml").read_text())
-    spec = document["spec"]
-    spec["table"] |= {"statistics": "Disabled", "scaling": "None"}
-    spec["privacy"] = {"differentialPrivacy": {"epsilon": "8"}, "secureAggregation": {"type": "Masks"}}
-    spec["termination"]["maxRounds"] = 3
-    spec["learnerGroups"].append({"name": "judge", "role": "Evaluator"})
-    (tmp_path / "mine/federation.yaml").write_text(yaml.safe_dump(document))
-
-    summary = json.loads(run(tmp_path, "-m", "metisfl", "run", "mine", "--output", "out", "--json"))
-    assert [each for each in summary["warnings"] if each["learner"] != "judge-0"] == []
-    assert summary["evaluatorMetrics"]["accuracy"] > 0.62
-    assert not load_file(tmp_path / "out/model.safetensors")["second.weight"].any()

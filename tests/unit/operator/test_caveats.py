@@ -11,6 +11,7 @@ from metisfl.api import BestVersion, Caveat, FederationState, ResultDocument, Tr
 from metisfl.display.caveats import (
     CaveatKind,
     derived_caveats,
+    event_caveats,
     fault_caveats,
     mean_caveats,
     pooling_caveats,
@@ -64,6 +65,7 @@ CASES = {
     CaveatKind.ACCEPTED_FAULTS: (result(4), "went on despite UnitsDiffer"),
     CaveatKind.MEAN_OF_SITES: (result(4), "own values, not pooled over all examples"),
     CaveatKind.MEAN_OF_EVALUATORS: (result(4), "evaluators have no masks"),
+    CaveatKind.MISCOUNTED_EVENTS: (result(4), "scores are far too low"),
 }
 MEANS = {CaveatKind.MEAN_OF_SITES: MetricSource.LEARNERS, CaveatKind.MEAN_OF_EVALUATORS: MetricSource.EVALUATORS}
 ACCEPTED = {CaveatKind.ACCEPTED_FAULTS: ["UnitsDiffer"]}
@@ -123,11 +125,19 @@ def test_every_display_says_a_caveat_once(displays, kind, is_stated):
     caveats += fault_caveats(ACCEPTED.get(kind), ())
     if kind is CaveatKind.POOLED_VALUES:
         caveats += pooling_caveats(POOLING)
+    if kind is CaveatKind.MISCOUNTED_EVENTS:
+        caveats += event_caveats(Mock(miscounted_events=lambda: (60, 12)))
     if kind in MEANS:
         caveats += mean_caveats({"auc", "recall"}, "this study has no masks", MEANS[kind])
     assert [caveat.kind for caveat in caveats] == [kind]
     # No release without caveats knows these.
-    is_stated = is_stated or kind in {*TABLES, *ACCEPTED, *MEANS, CaveatKind.POOLED_VALUES}
+    is_stated = is_stated or kind in {
+        *TABLES,
+        *ACCEPTED,
+        *MEANS,
+        CaveatKind.POOLED_VALUES,
+        CaveatKind.MISCOUNTED_EVENTS,
+    }
 
     shown = displays(run_with(fields | {"caveats": caveats if is_stated else None}))
     assert {name: text.count(words) for name, text in shown.items()} == dict.fromkeys(shown, 1)
@@ -138,7 +148,10 @@ def test_every_display_passes_on_a_caveat_of_a_later_release(displays):
     assert [name for name, text in shown.items() if "something new" not in text] == []
 
 
-@pytest.mark.parametrize("kind", [kind for kind in CaveatKind if kind not in (CaveatKind.FEWER_EXAMPLES, *MEANS)])
+@pytest.mark.parametrize(
+    "kind",
+    [kind for kind in CaveatKind if kind not in (CaveatKind.FEWER_EXAMPLES, CaveatKind.MISCOUNTED_EVENTS, *MEANS)],
+)
 def test_a_site_says_the_caveats_that_reveal_nothing_of_other_sites(kind):
     fields, words = CASES[kind]
     document = run_with(fields).document

@@ -3,6 +3,7 @@ apiVersion: metisfl.dev/v1alpha1
 kind: Federation
 metadata:
   name: my-federation
+  annotations: {metisfl.dev/derived-from-data: "true"}  # For differential privacy, use `metisfl new --epsilon`.
 spec:
   learner:
     entrypoint: learner:MyLearner

@@ -32,9 +32,6 @@ class LinearClassifier(nn.Module):
         # Adam moves each parameter equally fast, so these factors set how fast the weights, bias and confidence learn.
         return 10 * self.linear(12 / self.linear.in_features * x) * torch.exp(5 * self.confidence)
 
-    def keep_plain(self):
-        self.confidence.requires_grad_(False)
-
 
 class Network(nn.Module):
     """One hidden layer, and three additions that have no effect until they are trained."""
@@ -68,12 +65,6 @@ class Network(nn.Module):
             self.first(self.gain * self.dropout(x) * self.factors) + self.from_curves(self.gain * curves)
         )
         return self.last(hidden + nn.functional.gelu(self.second(hidden)))
-
-    def keep_plain(self):
-        """Train neither the additions nor with dropout. The model keeps all of its tensors."""
-        self.last[0].p = self.dropout.p = 0
-        for part in (self.factors, self.slopes, self.from_curves, self.second):
-            part.requires_grad_(False)
 
 
 class Regression(Network):
@@ -141,11 +132,6 @@ class MyLearner(TorchLearner):
         # The fewer rows all sites have, the simpler the model has to stay.
         rows = max(1, len(table.train.y)) * max(1, context.partition.count)
         weight_decay = getattr(model, "penalty", 4 if table.classes else 0.6) / rows
-        scheduler = falling_rate
-        # With differential privacy, only a plain network is trained.
-        if context.learners_add_noise:
-            model.keep_plain()
-            weight_decay, scheduler = 0, None
         super().__init__(
             context,
             model,
@@ -153,7 +139,7 @@ class MyLearner(TorchLearner):
             test=table.test,
             loss=None if table.classes else model.loss,  # The default is cross-entropy.
             optimizer=partial(torch.optim.Adam, weight_decay=weight_decay, fused=True),
-            scheduler=scheduler,
+            scheduler=falling_rate,
             pooled_metrics=choose_metrics(table, context),
         )
 

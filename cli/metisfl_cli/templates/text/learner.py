@@ -23,6 +23,8 @@ class MyLearner(TorchLearner):
         # Learners that are given the same file divide its rows. A site with its own file uses all of them.
         table = context.table(context.parameters["data"], held_out=0.2, divide=True)
         model = Network(table)
+        if context.private_training and table.train_persons is not None:
+            context.set_persons(table.train_persons, table.test_persons)
 
         def collate(examples):
             rows, targets = zip(*examples, strict=True)

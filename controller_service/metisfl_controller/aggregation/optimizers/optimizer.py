@@ -38,12 +38,20 @@ class OptimizerStep:
 class ServerOptimizer:
     """Keeps the moments of a server optimiser, and applies its step to the federation's model."""
 
-    def __init__(self, step: OptimizerStep, layout: Layout, allocate: Callable[[int], Buffer] = aligned_zeros) -> None:
+    def __init__(
+        self,
+        step: OptimizerStep,
+        layout: Layout,
+        allocate: Callable[[int], Buffer] = aligned_zeros,
+        rate_factor: Callable[[int], float] | None = None,
+    ) -> None:
         """Allocate the moments, and fill them with their initial values.
 
         `allocate` returns a zeroed buffer of the given number of bytes, aligned to 64 bytes. It may raise OSError.
+        `rate_factor` is that of `RuleContext`.
         """
         self._step = step
+        self._rate_factor = rate_factor
         self._offsets, self._nbytes = _offsets(layout)
         self._moments = {name: self._filled(allocate(self._nbytes), value) for name, value in step.initial.items()}
 
@@ -53,6 +61,8 @@ class ServerOptimizer:
         The result is out = base + step(sums / divisor + share · base). Raises ValueError if it is not finite.
         """
         moments = tuple(self._segment_of_moment(sums.encoded.segment, moment) for moment in self._moments.values())
+        parameters = sum(segment.elements for segment in self._offsets)
+        factor = self._rate_factor(parameters) if self._rate_factor else 1.0
         non_finite_count = 0
         for start, stop in tiles(out.size, read=[sums.values, base], written=[out, *moments]):
             non_finite_count += step(
@@ -65,7 +75,7 @@ class ServerOptimizer:
                 base=base,
                 out=out,
                 moments=moments,
-                rate=self._step.rate,
+                rate=factor * self._step.rate,
                 beta1=self._step.beta1,
                 beta2=self._step.beta2,
                 tau=self._step.tau,

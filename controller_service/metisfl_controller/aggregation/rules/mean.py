@@ -49,7 +49,7 @@ class MeanOptions:
         return cls(
             allocate=allocate,
             clip=NormClip(float(spec.clip_norm), encoding) if spec.clip_norm else None,
-            optimizer=ServerOptimizer(step, encoding.layout, allocate) if step else None,
+            optimizer=ServerOptimizer(step, encoding.layout, allocate, context.rate_factor) if step else None,
         )
 
 

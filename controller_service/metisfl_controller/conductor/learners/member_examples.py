@@ -10,10 +10,11 @@ from metisfl_controller.state.registry import Registry
 def member_examples(plan: Plan, registry: Registry, committed: CommittedState) -> dict[str, int]:
     """Return the number of training examples of each member.
 
-    For a learner that has not joined this controller, the number comes from the stored history.
+    For a learner that has not joined this controller, the number comes from the stored history. Any thread may
+    call this.
     """
     examples = dict(committed.examples)
-    for name, learner in registry.learners.items():
+    for name, learner in registry.learners.copy().items():
         if learner.train_examples and not learner.evaluator:
             examples[name] = learner.train_examples
     return {name: count for name, count in examples.items() if plan.is_member(name)}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -14,6 +15,8 @@ from torch.utils.data import ConcatDataset
 
 from metisfl_learner.adapters.torch.batches import Batches, Collate, Columns, DatasetBatches, Examples, moved
 from metisfl_learner.adapters.torch.learner import TorchLearner
+from metisfl_learner.adapters.torch.optimizers import GradientDescent
+from metisfl_learner.adapters.torch.privacy.single_examples import SingleExamples
 from metisfl_learner.adapters.torch.tensors.checksums import checksums
 from metisfl_learner.learner import LearnerContext, TrainingTask, Weights
 
@@ -61,6 +64,7 @@ class PretrainedLearner(TorchLearner):
     `train` and `test` are map-style data sets of pairs of an input and a target. A batch's inputs are a tensor, or a
     dictionary of keyword arguments. The other arguments are those of `TorchLearner`. Only the parameters that need a
     gradient are sent. By default, Adam trains the head with weight decay, and the others with a twentieth of its rate.
+    With differential privacy and nothing to fine-tune, every round uses the features, and the default is plain SGD.
     """
 
     needs_initial_model = True
@@ -69,7 +73,7 @@ class PretrainedLearner(TorchLearner):
     def __init__(
         self,
         context: LearnerContext,
-        model: nn.Module,
+        model: Any,
         train: Examples,
         test: Examples | None = None,
         *,
@@ -77,7 +81,11 @@ class PretrainedLearner(TorchLearner):
         **options: Any,
     ) -> None:
         self._collate = collate
-        options = {"optimizer": self._adam, "send": "trainable", **options}
+        self._private_features: DatasetBatches | None = None
+        is_frozen = sum(each.requires_grad for each in model.parameters()) == len(list(model.head.parameters()))
+        self._is_private_head = context.private_training and is_frozen
+        optimizer = GradientDescent if self._is_private_head else self._adam  # The controller takes a private step.
+        options = {"optimizer": optimizer, "send": "trainable", **options}
         super().__init__(context, model, train, test, collate=collate, **options)
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
@@ -92,7 +100,18 @@ class PretrainedLearner(TorchLearner):
     @contextmanager
     def _during_training(self, weights: Weights, task: TrainingTask) -> Iterator[Iterator[Any]]:
         with super()._during_training(weights, task) as batches:
+            if self._is_private_head:
+                self._clip_on_features()
             yield self._features_of("train", self._train).for_training(task, 0) if task.gradient_step else batches
+
+    def _clip_on_features(self) -> None:
+        """Let the gradients of single examples come from their features, so that no round runs the network."""
+        features = self._features_of("train", self._train)
+        if features is not self._private_features:
+            self._private_features = features
+            self._single_examples = partial(SingleExamples, None, features.dataset, None)
+            vars(self).pop("_private_gradients", None)
+            self._set_mode(training=True)
 
     def _held_out_batches(self) -> Iterable[Any]:
         return self._features_of("test", self._test).for_evaluation(lambda: _HEAD_BATCH) if self.test_examples else ()

@@ -2,6 +2,7 @@
 
 import mmap
 import os
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -13,6 +14,7 @@ from torch.nn.functional import cross_entropy
 from metisfl_learner.adapters.torch import PretrainedLearner, heads
 from metisfl_learner.adapters.torch.gradient_step import NoisyGradient
 from metisfl_learner.image_sets import ImageFiles
+from metisfl_learner.private_training import PrivateTraining
 from tests.support.heads import OnlyHead, learner_on
 from tests.support.seeded_runs import context_with
 from tests.support.torch_samples import INPUTS, LABELS, task
@@ -42,6 +44,24 @@ def new_learner(augment=None):
 @pytest.fixture
 def without_noise(monkeypatch):
     monkeypatch.setattr(NoisyGradient, "_sampling_error", lambda *_: 0.0)
+
+
+def test_a_private_step_clips_each_examples_gradient_without_running_the_network_again():
+    model = Network()
+    model.layers.requires_grad_(False)
+    learner = PretrainedLearner(replace(context_with(1), private_training=True), model, (INPUTS, LABELS))
+    before = learner.initial_weights()
+    for _ in range(2):
+        privacy = PrivateTraining(len(INPUTS), sampling_rate=1, steps=1, clip_norm=0.5, noise_multiplier=1e-9)
+        after = learner.train(before, task(privacy=privacy, steps=1)).weights
+    assert len(model.seen) == len(INPUTS)
+
+    model = Network().eval()
+    total = 0
+    for x, label in zip(INPUTS, LABELS, strict=True):
+        weight, bias = torch.autograd.grad(cross_entropy(model(x[None]), label[None]), list(model.head.parameters()))
+        total += weight * min(1, 0.5 / torch.hypot(weight.norm(), bias.norm()))
+    np.testing.assert_allclose(before["head.weight"] - after["head.weight"], 0.1 * total / len(INPUTS), atol=1e-6)
 
 
 @pytest.mark.parametrize("memory", [10**6, 100])
