@@ -330,6 +330,10 @@ def names_identifier(name: str) -> bool:
     return _IDENTIFIER.fullmatch(comparable(with_separate_id)) is not None
 
 
+def _are_whole(numbers: NDArray[np.float64]) -> bool:
+    return bool((numbers == np.floor(numbers)).all())
+
+
 @dataclass
 class _Column:
     """Examines the cells of one column, and drafts its entry in `spec.table`."""
@@ -365,8 +369,11 @@ class _Column:
         filled = self.filled
         self.filled_count = len(filled)
         self.has_only_numbers = len(filled) == len(self.numbers)
-        self.distinct = np.unique(filled)
-        self.are_whole = bool((self.distinct == np.floor(self.distinct)).all())
+        self.distinct = np.unique(filled[:_SAMPLED_TEXTS])
+        """The different numbers. For measurements with fractions, those of the first rows decide as all would."""
+        if len(self.distinct) <= 2 or self.cells.labels or _are_whole(self.distinct):
+            self.distinct = np.unique(filled)
+        self.are_whole = _are_whole(self.distinct)
 
     @property
     def filled(self) -> NDArray[np.float64]:

@@ -96,7 +96,8 @@ def unlabelled_total(numbers: Numbers) -> int | None:
         largest = np.fmax.reduce(values)
         if not largest > 0 or 2.001 * largest < np.nansum(values[:_SAMPLE_ROWS]):
             continue
-        if np.count_nonzero(values > 0) > _LEAST_SUMMED and np.isclose(np.nansum(values), 2 * largest, rtol=1e-6):
+        total = np.sum(values, where=~np.isnan(values))  # nansum would copy the column.
+        if np.isclose(total, 2 * largest, rtol=1e-6) and np.count_nonzero(values > 0) > _LEAST_SUMMED:
             row = int(np.nanargmax(values))
             columns_by_row[row] = columns_by_row.get(row, 0) + 1
 

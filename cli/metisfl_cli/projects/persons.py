@@ -105,7 +105,7 @@ class _Groups(NamedTuple):
 def _small_groups(files: Sequence[NDArray[Any]]) -> _Groups | None:
     """Return the groups of rows with the same value in one file; None unless there are many small ones."""
     values = np.concatenate(files)
-    if is_missing(values).any() or (values % 1).any() or len(np.unique(values)) < _LEAST_GROUPS:
+    if is_missing(values).any() or (values != np.floor(values)).any() or len(np.unique(values)) < _LEAST_GROUPS:
         return None
     file_numbers = np.repeat(np.arange(len(files)), [len(each) for each in files])
     order = np.lexsort((values, file_numbers))
