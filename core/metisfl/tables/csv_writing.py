@@ -51,6 +51,8 @@ def _cells(column: Any) -> Iterable[str]:
     """Return the cells of a column as they stand in the file."""
     if not isinstance(column[0], str):
         return map(str, column)
+    if "".join(column).encode(errors="replace").isalnum():  # Most identifiers need no further look.
+        return [f'"{text}"' for text in column]
     quoted = {text: '"' + _csv_value(text).replace('"', '""') + '"' for text in set(column)}
     return map(quoted.__getitem__, column)
 

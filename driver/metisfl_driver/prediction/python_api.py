@@ -6,13 +6,14 @@ import os
 import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, TextIO
 
 from metisfl.display.formatting import printable
+from metisfl.host.garbage import rare_collections, skip_collections_at_exit
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.model_choice import WantedModel
 from metisfl.wire.model_files import find_model
@@ -183,8 +184,12 @@ def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_pro
     launch = Launch.of(request.result, paths_of(data))
     confinement = launch.confinement
     if owns_process and confinement is None and launch.python is None:
-        with load_model(request, FileReads(notify, data=set(map(absolute_path, paths_of(data))))) as model:
+        reads = FileReads(notify, data=set(map(absolute_path, paths_of(data))))
+        with ExitStack() as stack:
+            with rare_collections():
+                model = stack.enter_context(load_model(request, reads))
             yield Answers(model.description, model.batches, notify)
+        skip_collections_at_exit()
         return
 
     # Confined code must not add lines to the predictions on standard output.

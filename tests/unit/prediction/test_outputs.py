@@ -6,6 +6,7 @@ import json
 import runpy
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -13,7 +14,7 @@ import torch
 
 import metisfl
 from metisfl.metrics.pooled import values_of
-from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
 from metisfl_learner.user_code.table_request import context_without_data
 from tests.unit.prediction.stored_runs import command, federation, inputs, table, train
 
@@ -118,3 +119,14 @@ def test_check_stops_only_at_a_predictor_that_differs(patients, edits, problem):
     said = check(patients, **edits, stops=problem not in (None, "it raised TypeError"))
     assert (problem or "agrees with the learner") in said
     assert ("create_predictor()" in said) == bool(problem)
+
+
+@pytest.mark.parametrize("rows", [1, 2049])
+def test_many_rows_get_the_outputs_of_one_batch(rows):
+    class Sum(torch.nn.Module):
+        def forward(self, x):
+            return x.sum(dim=1, keepdim=True).squeeze()
+
+    x = np.arange(2 * rows, dtype=np.float32).reshape(rows, 2)
+    predictor = torch_predictor(Sum(), SimpleNamespace(weights={}, classes=[]))
+    assert predictor.predict(x).tolist() == [4 * row + 1 for row in range(rows)]

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
@@ -20,6 +21,8 @@ from metisfl_learner.adapters.torch.tensors.weights import tensor_of
 from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
 
 _ACTIVATIONS = ("sigmoid", "sigmoid_", "special_expit", "softmax", "special_softmax", "log_softmax")
+_ROWS_IN_CACHE = 1024
+"""The intermediate tensors of so many rows stay in the processor's cache, and their memory is used again."""
 
 
 def torch_predictor(
@@ -65,6 +68,8 @@ class TorchPredict:
     collate: Callable[[Any], Any] | None = None
 
     def __call__(self, inputs: Any) -> Any:
+        if isinstance(inputs, np.ndarray) and self.collate is None and len(inputs) >= 2 * _ROWS_IN_CACHE:
+            return np.concatenate([self(part) for part in np.array_split(inputs, len(inputs) // _ROWS_IN_CACHE)])
         with torch.no_grad():
             return self.network((self.collate or batch_of)(inputs)).numpy()
 
