@@ -29,6 +29,7 @@ from metisfl_driver.local.frozen_code import FrozenCode, frozen_code
 from metisfl_driver.local.inputs.seed import with_seed
 from metisfl_driver.local.plan import HostSettings, learners_environment
 from metisfl_driver.local.results.outcome import FailedProcess, Outcome, result_lines
+from metisfl_driver.local.run import interrupted
 from metisfl_simulation.messages import Ended, Note, SimulationRequest, Status
 from metisfl_simulation.population.clients import Clients
 from metisfl_simulation.population.file import Population, read_population
@@ -212,9 +213,7 @@ def _interrupt(coordination: Connection, message: str) -> Ended:
 
     The outcome is an interruption with this `message`, unless the federation has ended in the meantime.
     """
-    outcome = Outcome(
-        complete=False, final=False, reason="Interrupted", message=message, rounds=0, seconds=0.0, interrupted=True
-    )
+    outcome = interrupted(None, message, seconds=0.0)
     deadline = time.monotonic() + STOP_SECONDS
     # The interrupt may have come in the middle of a message, so the rest may be unreadable.
     with suppress(Exception):

@@ -187,13 +187,9 @@ class Launcher:
 
 @contextmanager
 def temporary_folder(prefix: str) -> Iterator[Path]:
-    """Yield a private folder that is removed after the block. Except on Windows, a kill removes it too."""
-    if os.name == "nt":
-        with TemporaryDirectory(prefix=prefix) as name:
-            yield Path(name)
-    else:
-        with Launcher() as launcher:
-            yield launcher.temporary_folder(prefix)
+    """Yield a private folder that is removed after the block, and if this process is killed. Raises OSError."""
+    with Launcher() as launcher:
+        yield launcher.temporary_folder(prefix)
 
 
 def output_of(command: Sequence[str], given: bytes, seconds: float) -> bytes:

@@ -9,10 +9,7 @@ from __future__ import annotations
 import json
 import sqlite3
 import zipfile
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from pathlib import Path, PureWindowsPath
-from tempfile import TemporaryDirectory
 from typing import Annotated, Self
 
 from pydantic import AfterValidator, BaseModel, ConfigDict
@@ -20,7 +17,6 @@ from pydantic import AfterValidator, BaseModel, ConfigDict
 from metisfl.encryption.keys import contains_key
 from metisfl.spec import FederationSpec
 from metisfl.spec.best import BestSpec
-from metisfl.user_code.code_digest import Code, code_of
 from metisfl.user_code.credentials import is_secret_parameter
 from metisfl.workspace import ARCHIVE
 
@@ -160,16 +156,6 @@ class CodeHistory(_Document):
         digests = self.digests_of(version)
         confirmed = [copy for copy in (*earlier, *reversed(later)) if copy.code.sha256 in digests]
         return next(iter(confirmed or earlier), None)
-
-
-@contextmanager
-def code_in(entrypoint: str, folders: Sequence[Path]) -> Iterator[Code]:
-    """Yield the code in the first folder that has it, either as files or in the archive of `metisfl submit`.
-
-    Raises OSError and zipfile.BadZipFile.
-    """
-    with TemporaryDirectory() as scratch:
-        yield code_of(entrypoint, [unpacked(folder, Path(scratch)) for folder in folders])
 
 
 def unpacked(folder: Path, scratch: Path) -> Path:

@@ -94,7 +94,7 @@ def run_federation(
                         # If the disk fails, the processes that write to it fail first.
                         folder.check_room()
                     record = _collect(session, federation)
-                    refused_by = _refusing_learner(supervisor)
+                    refused_by = _first_failed(supervisor.ended_with(LearnerExit.POLICY), supervisor)
                     session.report_ending(_ending_document(folder, session, record, failure))
                 except (Interrupted, OSError, DiskError) as error:
                     session.report_ending(_early_ending_document(folder, error))
@@ -200,14 +200,14 @@ def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
     except ProcessFailedError as error:
         return Failure(str(error), FailedProcess(error.name, error.log, tuple(error.lines)))
     except RunFailedError as error:
-        process = _failed_process(error.process, supervisor)
+        process = _first_failed([error.process], supervisor)
         return Failure(str(error), process, of_script=isinstance(error, ScriptUnfinishedError))
     return None
 
 
-def _failed_process(name: str, supervisor: Supervisor) -> FailedProcess:
-    """Return the record of a failed process, with the path and the last lines of its log."""
-    return FailedProcess(name, supervisor.log(name), tuple(supervisor.log_end(name)))
+def _first_failed(names: Sequence[str], supervisor: Supervisor) -> FailedProcess | None:
+    """Return the first of these processes with the path and the last lines of its log, or None if there is none."""
+    return FailedProcess(names[0], supervisor.log(names[0]), tuple(supervisor.log_end(names[0]))) if names else None
 
 
 def _failed_learner(document: FederationDocument | None, supervisor: Supervisor) -> FailedProcess | None:
@@ -215,13 +215,7 @@ def _failed_learner(document: FederationDocument | None, supervisor: Supervisor)
     if document is None or document.state is not FederationState.FAILED:
         return None
     names = [learner.id for learner in document.learners if learner.message and learner.id in supervisor.restarts()]
-    return _failed_process(names[0], supervisor) if names else None
-
-
-def _refusing_learner(supervisor: Supervisor) -> FailedProcess | None:
-    """Return the first learner that has exited because its site's policy refused something."""
-    names = supervisor.ended_with(LearnerExit.POLICY)
-    return _failed_process(names[0], supervisor) if names else None
+    return _first_failed(names, supervisor)
 
 
 def conclude(

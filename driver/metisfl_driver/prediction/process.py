@@ -16,6 +16,7 @@ from tempfile import TemporaryFile
 from typing import Any
 
 from metisfl.display.formatting import printable
+from metisfl.launcher.endings import ending_of
 from metisfl.launcher.parent import Launcher, end_child, python_module
 from metisfl.sites.outcome import PYTHON_FILE
 from metisfl_driver.prediction import Notify, PredictionError
@@ -148,7 +149,7 @@ class ModelProcess:
             kind, content = json.loads(receive(self._child.stdout))
         except (EOFError, ValueError, TypeError):
             status = end_child(self._child, _STOP_SECONDS)
-            summary = f"the process that runs the model's code has ended with status {status}"
+            summary = f"the process that runs the model's code {ending_of(status or 0)}"
             last_lines = take_text(self._printed).splitlines()[-_SHOWN_LINES:]
             raise PredictionError(_printable_lines([summary, *last_lines])) from None
         return kind, content

@@ -8,14 +8,15 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.studies import ENTRYPOINT as BUILT_IN
 from metisfl.text import listed
-from metisfl.user_code.code_digest import SHOWN_DIGITS
-from metisfl.user_code.kept_code import code_in
+from metisfl.user_code.code_digest import SHOWN_DIGITS, code_of
+from metisfl.user_code.kept_code import unpacked
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.learner_code import LearnerCode
 from metisfl_controller.state.registry import Registry
@@ -149,8 +150,9 @@ class CodeCheck:
     def _read_digest(self) -> str:
         """Return the digest of the code in the first of `folders` that has it; empty if it cannot be read."""
         try:
-            with code_in(self.spec().learner.entrypoint, self.folders) as code:
-                return code.sha256
+            with TemporaryDirectory() as scratch:
+                folders = [unpacked(folder, Path(scratch)) for folder in self.folders]
+                return code_of(self.spec().learner.entrypoint, folders).sha256
         except (OSError, zipfile.BadZipFile):
             return ""
 
