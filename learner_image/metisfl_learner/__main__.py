@@ -13,6 +13,7 @@ from metisfl.exits import DataError
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.host.garbage import skip_collections_at_exit
 from metisfl.host.library_defaults import NO_CALLS_HOME, set_library_defaults
+from metisfl.launcher import child
 from metisfl.settings import SettingsError, SettingsReader
 from metisfl.sites.outcome import JoinOutcome, write_outcome
 from metisfl.variables import LearnerVariable
@@ -48,6 +49,8 @@ def main() -> int:
     # The operator's pods have their GPUs to themselves. Elsewhere, a learner inherits the variables that share one.
     set_library_defaults(NO_CALLS_HOME)
     keep_chunk_memory(one_arena=False)
+    if child.fork_server is not None:  # It shares the machine with the other learners of a run.
+        child.wait_for_turn()
     worker = Worker()
     code = _run(settings, worker)
     if worker.busy:

@@ -62,6 +62,13 @@ def until_stopped(connection: Connection | None = None) -> Iterator[None]:
             signal.signal(signal.SIGTERM, signal.SIG_IGN)
 
 
+def wait_for_turn() -> None:
+    """Keep this process's threads from taking another's core as soon as they wake, as many children often would."""
+    with suppress(OSError):
+        if sys.platform == "linux" and os.sched_getscheduler(0) == os.SCHED_OTHER:
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+
+
 def end(status: int = 0) -> NoReturn:
     """Wait for threads, run the exit functions, and exit.
 

@@ -6,7 +6,6 @@ import gc
 import importlib
 import os
 import sys
-from contextlib import suppress
 from multiprocessing.connection import Connection
 
 from metisfl import logs
@@ -23,10 +22,8 @@ def main() -> None:
     connection = child.connection_to_parent()
     logs.configure("text", os.environ.get(LearnerVariable.LOG_LEVEL, "WARNING").upper())
     keep_chunk_memory(one_arena=False)
-    with suppress(OSError):
-        # Otherwise, a worker that gets a job takes the sender's core at once, and the others wait for theirs.
-        if sys.platform == "linux" and os.sched_getscheduler(0) == os.SCHED_OTHER:
-            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+    # Otherwise, a worker that gets a job takes the sender's core at once, and the others wait for theirs.
+    child.wait_for_turn()
 
     with rare_collections():
         from metisfl_simulation.workers.runner import Runner
