@@ -11,8 +11,7 @@ import numpy as np
 from sklearn.preprocessing import StandardScaler
 from sklearn.utils import check_random_state
 
-MIN_ROWS = 5
-"""The smallest number of rows that a statistic in version 0 may be computed from."""
+from metisfl.sites.floors import MIN_EXAMPLES
 
 FAINT = 1e-6
 """The weight of a cluster in version 0, which training outweighs at once."""
@@ -37,7 +36,7 @@ def has_given_centres(model: Any) -> bool:
 def coarsen_centres(model: Any, x: Any) -> None:
     """Replace the centres that k-means has found in `x`, some of which may be single rows.
 
-    A cluster with at least MIN_ROWS rows gets their mean. The other centres are drawn at random around those means.
+    A cluster with at least MIN_EXAMPLES rows gets their mean. The other centres are drawn at random around these.
     """
     model._counts[...] = FAINT
     if has_given_centres(model):
@@ -45,7 +44,7 @@ def coarsen_centres(model: Any, x: Any) -> None:
         return
     labels = model.predict(x)
     random = check_random_state(model.random_state)
-    large_clusters = np.flatnonzero(np.bincount(labels) >= MIN_ROWS).tolist()
+    large_clusters = np.flatnonzero(np.bincount(labels) >= MIN_EXAMPLES).tolist()
     moments = {cluster: _moments(x[labels == cluster]) for cluster in large_clusters}
     # Without a large cluster, centres are drawn around the mean of all rows.
     sources = list(moments.values()) or [_moments(x)]

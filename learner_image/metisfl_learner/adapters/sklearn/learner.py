@@ -14,13 +14,13 @@ from sklearn.metrics import log_loss, mean_squared_error
 from sklearn.neural_network import MLPClassifier
 
 from metisfl.metrics.pooled import CALIBRATION
+from metisfl.sites.floors import MIN_EXAMPLES
 from metisfl.wire.input_names import COLUMNS, InputNames
 from metisfl.wire.model_files import check_input_names
 from metisfl_learner.adapters.columns import columns_of
 from metisfl_learner.adapters.common import joined
 from metisfl_learner.adapters.exports import require_same_outputs
 from metisfl_learner.adapters.sklearn import estimators, names, private_steps, scalers, warm_start
-from metisfl_learner.adapters.sklearn.first_statistics import MIN_ROWS
 from metisfl_learner.checks.ignored_settings import check_setting, is_same
 from metisfl_learner.checks.notes import log_once
 from metisfl_learner.learner import (
@@ -152,12 +152,12 @@ class SklearnLearner(Learner):
         self.not_trainable = [name for name in self.initial_weights() if name not in trainable]
         self._transformed: dict[str, _Transformed] = {}
 
-        has_too_few_rows = not context.evaluator and self.train_examples < MIN_ROWS
+        has_too_few_rows = not context.evaluator and self.train_examples < MIN_EXAMPLES
         if has_too_few_rows and estimators.starts_from_data(estimator):
             self.has_untrained_weights = False
             context.logger.warning(
                 "statistics of fewer than %d examples would disclose them, so another site must make version 0",
-                MIN_ROWS,
+                MIN_EXAMPLES,
             )
 
     def initial_weights(self) -> Weights:

@@ -147,6 +147,14 @@ def test_no_first_centre_is_a_row(site, clusters, form):
     assert len(np.unique(centres, axis=0)) == clusters
 
 
+@pytest.mark.parametrize(("rows", "is_shown"), [(10, False), (11, True)])
+def test_no_first_centre_is_the_mean_of_fewer_rows_than_a_sites_floor(site, rows, is_shown):
+    apart = NOISE[200 : 200 + rows] + 100
+    weights = site(MiniBatchKMeans(2, random_state=0), np.r_[NOISE[:200], apart]).initial_weights()
+    centres = weights["cluster_centers_"] / weights["_counts"][:, None]
+    assert (np.abs(centres - apart.mean(axis=0)).max(axis=1).min() < 0.01) == is_shown
+
+
 def test_first_centres_lead_to_the_central_clusters(federated):
     x, _ = make_blobs(600, centers=4, cluster_std=0.3, random_state=0)
     model = MiniBatchKMeans(4, random_state=0)
@@ -174,8 +182,8 @@ def test_bounds_of_scalers_are_not_values_of_rows(site, scaler):
     ],
 )
 def test_a_site_with_few_rows_does_not_send_their_statistics(site, model, allowed):
-    assert site(model, NOISE[:4], LABELS[:4]).has_untrained_weights == allowed
-    assert site(model, NOISE[:5], LABELS[:5]).has_untrained_weights
+    assert site(model, NOISE[:10], LABELS[:10]).has_untrained_weights == allowed
+    assert site(model, NOISE[:11], LABELS[:11]).has_untrained_weights
 
 
 # ---- input names
