@@ -130,6 +130,14 @@ def test_what_users_copy_names_no_release() -> None:
     assert [file for file in copied if history.search(file.read_text())] == []
 
 
+def test_only_the_pages_on_upgrading_name_a_release() -> None:
+    histories = {"CHANGELOG.md", "upgrading.md", "runs-to-repeat.md"}
+    release = re.compile(r"(?<![\w.])0\.\d+\.0\b(?!\.)")
+    # Measurements name the versions that were measured.
+    manual = [page for page in PAGES if page.name not in histories and page.parent.name != "measurements"]
+    assert [page for page in manual if release.search(page.read_text())] == []
+
+
 def test_the_help_and_the_readme_show_the_same_first_steps() -> None:
     first_steps = main.help.partition("Example with your own table:\n")[2].partition("\n\n")[0]
     shown = [shlex.split(line, comments=True)[1:] for line in first_steps.splitlines()]

@@ -6,6 +6,7 @@ import shlex
 import shutil
 import sys
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import pandas as pd
@@ -21,10 +22,24 @@ from tests.support.waiting import HANG_SECONDS, eventually
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs" / "start" / "consortium.md").read_text()
-DATA = ROOT / "examples" / "study" / "data"
-HOSPITALS = ["hospital-a", "hospital-b", "hospital-c"]
+DATA = ROOT / "examples" / "consortium" / "data"
+HOSPITALS = ["kentucky", "minnesota", "mississippi", "new-york"]
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux confines")
+
+
+def merged(whole, part):
+    """An empty mapping replaces the earlier one."""
+    if not (isinstance(whole, dict) and isinstance(part, dict) and part):
+        return part
+    return whole | {key: merged(whole.get(key), value) for key, value in part.items()}
+
+
+def edit(file, fields):
+    """A running service may read the file at any time."""
+    draft = file.with_suffix(".draft")
+    draft.write_text(yaml.safe_dump(merged(yaml.safe_load(file.read_text()), fields)))
+    draft.replace(file)
 
 
 def stop(process):
@@ -43,7 +58,7 @@ class Reader:
         self.coordinator, self.address = root / "coordinator", free_address()
         for folder in ("coordinator", *HOSPITALS):
             (root / folder).mkdir()
-        shutil.copy(DATA / "hospital-a.csv", self.coordinator / "sample.csv")
+        shutil.copy(DATA.with_name("sample.csv"), self.coordinator)
 
     def read(self, page):
         for language, block in re.findall(r"^```(\w+)\n(.*?)^```", page, re.DOTALL | re.MULTILINE):
@@ -51,17 +66,13 @@ class Reader:
 
     def save(self, text):
         document = yaml.safe_load(text)
-        if document.get("kind") == "SitePolicy":
+        if "kind" in document:
+            (self.coordinator / f"{document['metadata']['name']}.yaml").write_text(text)
+        elif "spec" in document:
+            edit(self.coordinator / "weights" / "federation.yaml", document)
+        else:
             for name in HOSPITALS:
-                (self.root / name / "policy.yaml").write_text(text)
-                shutil.copy(self.coordinator / "coordinator.pub", self.root / name)
-            return
-        if "kind" not in document:
-            first = yaml.safe_load((self.coordinator / "relapse.yaml").read_text())
-            document = first | document | {"spec": first["spec"] | document["spec"]}
-        place = self.coordinator / document["metadata"]["name"]
-        file = place / "federation.yaml" if place.is_dir() else place.with_suffix(".yaml")
-        file.write_text(yaml.safe_dump(document))
+                edit(self.root / name / "site.yaml", {"spec": {"datasets": {"births": {"policy": document}}}})
 
     def follow(self, block):
         who, *lines = block.replace("\\\n", "").splitlines()
@@ -71,10 +82,13 @@ class Reader:
             started = [self.type(party, self.on_loopback(party, line)) for party in parties]
             for process in filter(None, started):
                 assert process.wait(HANG_SECONDS) == 0, self.logs()
+            if line == "metisfl site describe":
+                for name, suffix in product(HOSPITALS, ("pub", "description.yaml")):
+                    shutil.copy(self.root / name / f"{name}.{suffix}", self.coordinator / "sites")
 
     def on_loopback(self, party, line):
         line = line.replace("--endpoint", f"--listen {self.address} --endpoint")
-        line = re.sub(r"fl\.example\.org(:443)?", self.address, line).replace("hospital-a", party)
+        line = re.sub(r"fl\.example\.org(:443)?", self.address, line).replace("kentucky", party)
         return [re.sub(r"/data/\S+", f"{DATA / party}.csv", word) for word in shlex.split(line, comments=True)]
 
     def type(self, party, words):
@@ -86,12 +100,11 @@ class Reader:
             case ["metisfl", "coordinator", "unit", *_]:
                 return self.start(party, words[1:3], party)
             case ["sudo", "systemctl", *_]:
-                for file in (f"{party}.pub", f"{party}.description.yaml"):
-                    shutil.copy(self.root / party / file, self.coordinator / "sites")
                 self.start(party, ["site", "serve"], f"{party}-service")
             case ["sudo" | "source", *_]:
                 pass
             case ["metisfl", "site", "init", *_]:
+                shutil.copy(self.coordinator / "coordinator.pub", self.root / party)
                 agreed = [f"--accept-gap={gap}" for gap in confining.gaps() - {Gap.FILES, Gap.SCRIPT_NETWORK}]
                 return self.start(party, [*words[1:], *agreed], party)
             case ["metisfl", "site", "approve", study, _]:
@@ -104,7 +117,7 @@ class Reader:
                 return self.start(party, words[1:], party)
             case ["metisfl", "predict", *_]:
                 log = self.root / f"{party}-service.log"
-                self.until(lambda: "risk: ended" in log.read_text(), "the study has ended")
+                self.until(lambda: "weights: ended" in log.read_text(), "the study has ended")
                 return self.start(party, words[1:], party)
             case _:
                 assert words[0] == "metisfl"
@@ -134,45 +147,49 @@ def test_the_tutorial_leads_to_the_results_of_the_pooled_rows(tmp_path):
 
     with ExitStack() as stack:
         reader = Reader(tmp_path, stack)
-        reader.read(PAGE.partition("## Train a model")[0])
+        reader.read(PAGE[: PAGE.index("## Train a model")] + PAGE[PAGE.index("## Analyse a trial") :])
 
     rows = pd.concat(pd.read_csv(DATA / f"{name}.csv").assign(site=name) for name in HOSPITALS)
-    rows = rows.query("age >= 50").reset_index()
+    rows = rows[["arm", "age", "days", "preterm", "site"]].dropna().reset_index()
     odds, hazards = (pd.read_csv(reader.coordinator / "tables" / f"{name}.csv") for name in ("odds", "hazards"))
-    pooled = logit("relapse ~ arm + age + stage + site", rows).fit(disp=False).params
-    expected = pooled[["arm[T.treated]", "age", "stage[T.II]", "stage[T.III]"]]
-    assert list(odds["estimate"]) == pytest.approx(list(expected), abs=1e-5)
-    cox = CoxPHFitter().fit(rows, "days", "died", strata="site", formula="arm + age")
+    pooled = logit("preterm ~ arm + age + site", rows).fit(disp=False).params
+    assert list(odds["estimate"]) == pytest.approx(list(pooled[["arm[T.treated]", "age"]]), abs=1e-5)
+    cox = CoxPHFitter().fit(rows, "days", "preterm", strata="site", formula="arm + age")
     assert list(hazards["estimate"]) == pytest.approx(list(cox.params_), abs=1e-4)
 
     for term in odds.itertuples():
         assert f"| {term.name} | {term.ratio:.2f} | {term.ratioLower:.2f} | {term.ratioUpper:.2f} |" in PAGE
     for name in HOSPITALS:
         assert "studies are confined" in (tmp_path / f"{name}-service.log").read_text()
-        assert (tmp_path / f"{name}.log").read_text().count("Code: none is sent") == 2
-        report = (tmp_path / name / "studies.html").read_text()
-        assert "prevent relapse" in report
-        assert "prolong life" in report
+        assert (tmp_path / f"{name}.log").read_text().count("Code: none is sent") == 1
+        assert "prevent preterm birth" in (tmp_path / name / "studies.html").read_text()
 
 
 @pytest.mark.slow
-def test_the_tutorial_ends_with_a_model_that_each_hospital_uses(tmp_path):
-    from sklearn.metrics import roc_auc_score
-
+def test_the_tutorial_gives_each_hospital_a_model_with_the_default_protections(tmp_path):
     with ExitStack() as stack:
         reader = Reader(tmp_path, stack)
         reader.read(PAGE)
-        study = CoordinatorFolder(reader.coordinator).study("risk")
+        study = CoordinatorFolder(reader.coordinator).study("weights")
         reader.until(lambda: study.progress().state == "complete", "the summary is written")
 
     summary = json.loads(study.run.summary.read_text())
-    assert (summary["warnings"], summary["evaluations"]) == ([], [])
+    assert summary["warnings"] == []
+    spec = yaml.safe_load(summary["federationYaml"])["spec"]
+    assert spec["privacy"]["secureAggregation"]["type"] == "Masks"
+    assert "gradientSteps" in spec["training"]
     result = summary["document"]["best"]["version"]
+    errors = []
     for name in HOSPITALS:
         printed = (tmp_path / f"{name}.log").read_text()
         assert printed.count("the study's code is confined") == 2
-        assert re.search(rf"held-out examples: auc \S+ together \(version {result}\), \S+ alone \(round", printed)
-        predictions = pd.read_csv(tmp_path / name / "predictions.csv")
-        auc = roc_auc_score(predictions["relapse"], predictions["probability of 1"])
-        assert auc > 0.55
-        assert re.search(rf"auc +{auc:.2f} \(0\.\d+ to 0\.\d+\)", printed)
+        assert re.search(rf"held-out examples: loss \S+ together \(version {result}\), \S+ alone \(round", printed)
+        assert re.search(r"rmse together minus alone: \S+ \(\S+ to \S+\), (better|cannot tell)", printed)
+        predictions = pd.read_csv(tmp_path / name / "predictions.csv").dropna(subset="birthweight")
+        rmse = ((predictions["prediction"] - predictions["birthweight"]) ** 2).mean() ** 0.5
+        assert float(re.search(r"rmse +(\d+) \(\d+ to \d+\)", printed)[1]) == pytest.approx(rmse, abs=5)
+        errors.append(rmse / predictions["birthweight"].std())
+        report = (tmp_path / name / "studies.html").read_text()
+        assert "Which birth weight is normal" in report
+        assert "prevent preterm birth" in report
+    assert max(errors) < 1, "the model beats each hospital's own mean"
