@@ -1,6 +1,8 @@
 """The probe, and what a site does about the gaps that it finds."""
 
 import errno
+import logging
+import os
 import subprocess
 import sys
 from functools import cache
@@ -135,6 +137,18 @@ def test_init_accepts_and_explains_the_gaps_and_the_service_refuses_others(site,
     monkeypatch.setattr(confining, "gaps", lambda: frozenset({Gap.SIGNALS, Gap.FILES}))
     with pytest.raises(OfferError, match=r"spec\.acceptedGaps of site\.yaml:\n  Files: [^\n]*$"):
         Service(SiteFolder(tmp_path))
+
+
+def test_the_service_reads_an_edit_that_was_made_while_it_looked_for_gaps(site, tmp_path, monkeypatch, caplog):
+    site(*INIT)
+    file = tmp_path / "site.yaml"
+    os.utime(file, (0, 0))
+    with monkeypatch.context() as patched:
+        patched.setattr(confining, "remember_gaps", lambda _: file.write_text(file.read_text() + "# edited\n"))
+        service = Service(SiteFolder(tmp_path))
+    with caplog.at_level(logging.INFO, "metisfl_site.offers"):
+        service.step()
+    assert "site.yaml has changed" in caplog.text
 
 
 @pytest.mark.parametrize("answer", ["n", "\n", ""])

@@ -57,8 +57,9 @@ class Service:
     def __init__(self, folder: SiteFolder) -> None:
         """Read the settings, and write the site's public file. Raises OfferError and OSError."""
         self._folder = folder
-        self._site = _checked(folder, folder.settings())
+        # The time comes first, so that an edit during the slow check of the machine is read afterwards.
         self._settings_read = folder.settings_file.stat().st_mtime_ns
+        self._site = _checked(folder, folder.settings())
         self._has_valid_settings = True
         self._problems = Problems(folder.root)
         self._data = DataWatch(folder)
