@@ -19,6 +19,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationFile
 from metisfl_cli.learners import learners_of
 from metisfl_cli.main import main
+from metisfl_cli.trial.learner import first_charge, initial_model, trained_on_one_batch
 from metisfl_learner import TrainedModel
 from metisfl_learner.adapters.torch import torch_predictor
 from metisfl_learner.tasks.execution import initialise, prepare
@@ -76,6 +77,34 @@ def new_project(network=None, **saving):
     if network is not None:
         network.save_pretrained("base", **saving)
     return CliRunner().invoke(main, ["new", "mine", "--data", "photos", "--pretrained", "base"])
+
+
+def test_a_private_project_asks_for_its_classes_and_persons_and_trains_only_the_head(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for shade in range(40):
+        Path(f"photos/{shade % 2}").mkdir(parents=True, exist_ok=True)
+        Image.new("L", (4, 4), shade + shade % 2 * 200).save(f"photos/{shade % 2}/p{shade // 2}_{shade}.bmp")
+    transformers.ResNetModel(transformers.ResNetConfig(**NETWORKS["resnet"])).save_pretrained("base")
+    command = ["new", "mine", "--data", "photos", "--pretrained", "base", "--epsilon", "3"]
+    assert "Fill in mine/public-facts.yaml" in CliRunner().invoke(main, command).output
+    form = Path("mine/public-facts.yaml")
+    form.write_text(
+        form.read_text().replace("\nclasses:", "\nclasses: 0, 1, 2").replace("\nperson:", "\nperson: p[0-9]+")
+    )
+    result = CliRunner().invoke(main, command)
+    assert result.exit_code == 0, result.output
+
+    monkeypatch.syspath_prepend(tmp_path / "mine")
+    code = runpy.run_path("mine/learner.py")
+    del sys.modules["network"]
+    federation = FederationFile.read(Path("mine/federation.yaml")).checked()
+    assert (code["CLASSES"], federation.spec.differential_privacy.unit) == (["0", "1", "2"], "Person")
+    terms = next(iter(learners_of(federation)))
+    learner = prepare("learner:MyLearner", code["MyLearner"], local_context(terms, {}))
+    model = initial_model(learner)
+    trained, _ = trained_on_one_batch(learner, federation.spec, model, first_charge(federation, terms, learner))
+    before, after = learner.weights(model), learner.weights(trained)
+    assert [name for name in before if not np.array_equal(before[name], after[name])] == ["head.weight", "head.bias"]
 
 
 def test_a_checkpoint_that_lacks_an_early_layer_is_refused(tmp_path, monkeypatch):

@@ -14,10 +14,9 @@ from metisfl import faults
 from metisfl.host.extras import how_to_install, lacking
 from metisfl.user_code.entrypoints import KERAS_BACKEND
 from metisfl_cli.parameters import parameters_option
-from metisfl_cli.projects.form import FORM_FILE
 from metisfl_cli.projects.names import plain_name
 from metisfl_cli.projects.pretrained import DEFAULT_NETWORK
-from metisfl_cli.projects.private import Privacy
+from metisfl_cli.projects.private import FORM_FILE, Privacy
 from metisfl_cli.projects.tables import Choices, category_option
 from metisfl_cli.projects.template import (
     DEFAULT_NAME,

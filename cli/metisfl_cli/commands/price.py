@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -16,10 +16,7 @@ from metisfl_cli.commands.new import new
 from metisfl_cli.commands.sweep import sweep_errors
 from metisfl_cli.extras import require
 
-if TYPE_CHECKING:
-    from metisfl_driver.local.results.record import RunRecord
-
-_EPSILONS = (1, 3, 8)
+_RUNS = {"ε = 1": 1, "ε = 3": 3, "ε = 8": 8, "no privacy": None}
 _METRICS = ("rmse", "r2", "auc", "accuracy")
 _NOT_FOR_DATA = ("folder", "framework", "epsilon", "app_folder", "sites", "own_aggregation")
 _EXACT_METRICS = {"privacy.differentialPrivacy.metrics": "Exact", "evaluation.everyRounds": 1000}
@@ -31,7 +28,8 @@ _ENOUGH = 0.75
     short_help="Show what differential privacy would cost in accuracy.",
     params=[option for option in new.params if option.name not in _NOT_FOR_DATA],
 )
-def price(public: bool, **options: Any) -> None:
+@click.pass_context
+def price(context: click.Context, /, public: bool, **options: Any) -> None:
     """Simulate the projects of `metisfl new` with ε = 1, 3 and 8 and without privacy, and print their held-out metrics.
 
     Use public or invented data with as many sites and rows as you expect, and confirm that with --public. The metrics
@@ -45,33 +43,26 @@ def price(public: bool, **options: Any) -> None:
         raise click.UsageError("name public or invented data with --data, and confirm that with --public")
     require("local", *LOCAL)
     require("privacy", "opacus")
-    from metisfl_driver.local.results.baseline import trivial_baseline
-
-    private = {f"ε = {epsilon}": _simulated(epsilon, options) for epsilon in _EPSILONS}
-    plain = _simulated(None, options)
-    metrics = {
-        label: {metric.name: metric.value for metric in record.result.metrics}
-        for label, record in {**private, "no privacy": plain}.items()
-    }
-    baseline = trivial_baseline(plain)
-    trivial = {"r2": 0.0, "auc": 0.5} | ({baseline.metric: baseline.value} if baseline else {})
-    learners = plain.document.learners
-    click.echo(f"{sum(each.train_examples for each in learners):,} training examples at {len(learners)} sites")
-    click.echo("\n".join(price_lines(metrics, trivial)))
-
-
-def _simulated(epsilon: float | None, options: Mapping[str, Any]) -> RunRecord:
-    """Write the project for this budget into a temporary folder, and return the record of its simulation."""
     from metisfl import simulate
+    from metisfl_driver.local.results.baseline import trivial_baseline
     from metisfl_driver.local.results.record import read_record
 
-    click.echo(f"training with ε = {epsilon}" if epsilon else "training without privacy", err=True)
-    with TemporaryDirectory(prefix="metisfl-price-") as scratch, sweep_errors():
-        project, output = Path(scratch, "project"), Path(scratch, "output")
-        with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
-            click.get_current_context().invoke(new, folder=project, epsilon=epsilon, public=bool(epsilon), **options)
-        simulate(project, overrides=_EXACT_METRICS if epsilon else {}, output=output, progress=False)
-        return read_record(output / "summary.json")
+    metrics = {}
+    for label, epsilon in _RUNS.items():
+        click.echo(f"training with {label}", err=True)
+        with TemporaryDirectory(prefix="metisfl-price-") as scratch, sweep_errors():
+            project, output = Path(scratch, "project"), Path(scratch, "output")
+            with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
+                context.invoke(new, folder=project, epsilon=epsilon, public=bool(epsilon), **options)
+            simulate(project, overrides=_EXACT_METRICS if epsilon else {}, output=output, progress=False)
+            record = read_record(output / "summary.json")
+        metrics[label] = {metric.name: metric.value for metric in record.result.metrics}
+
+    baseline = trivial_baseline(record)
+    trivial = {"r2": 0.0, "auc": 0.5} | ({baseline.metric: baseline.value} if baseline else {})
+    learners = record.document.learners
+    click.echo(f"{sum(each.train_examples for each in learners):,} training examples at {len(learners)} sites")
+    click.echo("\n".join(price_lines(metrics, trivial)))
 
 
 def price_lines(metrics: Mapping[str, Mapping[str, float]], trivial: Mapping[str, float]) -> list[str]:
@@ -82,9 +73,8 @@ def price_lines(metrics: Mapping[str, Mapping[str, float]], trivial: Mapping[str
     names = [name for name in _METRICS if all(name in each for each in metrics.values())]
     lines = [" " * 12 + "".join(f"{name:>10}" for name in names)]
     for label, values in {**metrics, "no inputs": trivial}.items():
-        lines.append(
-            f"{label:12}" + "".join(f"{values[name]:>10.4g}" if name in values else " " * 10 for name in names)
-        )
+        cells = (f"{values[name]:>10.4g}" if name in values else " " * 10 for name in names)
+        lines.append(f"{label:12}{''.join(cells)}".rstrip())
     lines.append("Each row is one run on the same held-out examples. The noise differs from run to run.")
 
     if (name := next((name for name in names if name != "rmse"), None)) is None:

@@ -1,38 +1,28 @@
-"""Declares the table of a private project: from its headings and a form, or from public rows.
-
-This module needs the extra `tables`.
-"""
+"""Declares the table of a private project from its headings and a form. This module needs the extra `tables`."""
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeAlias
 
 import click
-import numpy as np
 
-from metisfl.spec.table import DatePart, comparable
-from metisfl.tables.date_parts import part_of
-from metisfl_cli.projects.form import NO_PERSON, answers_in, items_of, person_in, refuse
+from metisfl.spec.table import comparable
+from metisfl.text import listed
+from metisfl_cli.projects.division import Division
+from metisfl_cli.projects.private import Form, items_of
+from metisfl_cli.projects.site_tables import Json, SiteTables
 from metisfl_cli.projects.tables import Choices, check_draft, quoted
 from metisfl_reader.draft import headings_and_rows
 from metisfl_reader.errors import TableError
 from metisfl_reader.headings import spelled_as_in
 from metisfl_reader.options import FileOptions
-from metisfl_reader.reading import TableRows
 
-Json: TypeAlias = dict[str, Any]
-
-_OFTEN_MISSING = 0.02
-_BOUNDS = re.compile(r"(-?\d+(?:\.\d+)?) +to +(-?\d+(?:\.\d+)?)( *, *often missing)?", re.IGNORECASE)
-_PERSON = f"""
-# The heading of the column that identifies a row's person. Write {NO_PERSON} if each row is another person.
-person:
-"""
-_COLUMNS = """
+_BOUNDS = re.compile(r"(-?\d+(?:\.\d+)?) +to +(-?\d+(?:\.\d+)?)(, often missing)?", re.IGNORECASE)
+_MISTYPED_BOUNDS = re.compile(r"[-\d., ]+ to [-\d., ]+|.*\d.*, \w+ missing", re.IGNORECASE)
+_PERSON = "# The heading of the column that identifies a row's person."
+_COLUMNS = """\
 # Answer in one of these ways:
 #   18 to 100                 A number. Other values are moved to these bounds. Narrow bounds mean less noise.
 #   0 to 20, often missing    The same, and the model also learns from the absence of a value.
@@ -43,14 +33,12 @@ columns:
 """
 
 
-def declared_table(
-    files: Sequence[Path], target: str | None, parameters: Mapping[str, str], choices: Choices, form: Path
-) -> tuple[Json, list[int]]:
-    """Return `spec.table` from the user's answers, and the number of rows in each file. Raises click.ClickException."""
-    if target is None:
-        raise click.UsageError("name the column to predict with --target")
-    if choices.time:
-        raise click.UsageError("--time takes a date from the rows, so with --epsilon it needs --public")
+def declare_for_sites(
+    files: Sequence[Path], target: str | None, parameters: Mapping[str, str], learners: int, choices: Choices, to: Path
+) -> SiteTables:
+    """Declare the columns from the form `to`, without using any value of the files. Raises click.ClickException."""
+    if target is None or choices.time:
+        raise click.UsageError("--epsilon needs --target, and --time needs --public to take its date from the rows")
     try:
         found = [headings_and_rows(file, FileOptions().overridden_by(parameters)) for file in files]
         names = list({comparable(name): name for headings, _ in found for name in headings}.values())
@@ -58,73 +46,36 @@ def declared_table(
         texts = [spelled_as_in(names, name) for name in choices.texts]
         unused = {spelled_as_in(names, name) for name in (*choices.excluded, choices.person) if name} - {target}
         asked = [name for name in names if name not in (*unused, *texts)]
-
-        asks_person = not (choices.person or choices.no_person)
-        lines = "".join(f"  {quoted(name)}: \n" for name in asked)
-        answers = answers_in(form, (_PERSON if asks_person else "") + _COLUMNS + lines)
-        problems: list[str] = []
-        person = person_in(answers, problems) if asks_person else choices.person
+        questions = _COLUMNS + "".join(f"  {quoted(name)}: \n" for name in asked)
+        form = Form(to, "" if choices.person or choices.no_person else _PERSON, questions)
+        person = choices.person or form.person
         person = person and spelled_as_in(names, person)
     except TableError as error:
         raise click.ClickException(str(error)) from error
 
-    by_name = answers["columns"] if isinstance(answers.get("columns"), dict) else {}
-    columns = []
+    answers = form.answers["columns"] if isinstance(form.answers.get("columns"), dict) else {}
+    columns: list[Json] = [{"name": name, "type": "Text"} for name in texts]
     for name in asked:
-        items = items_of(by_name.get(name))
-        if name != target and (name == person or [item.casefold() for item in items] == ["unused"]):
+        items = items_of(answers.get(name))
+        answer = ", ".join(items)
+        if name != target and (name == person or answer.casefold() == "unused"):
             continue
-        if column := _answered_column(items):
-            columns.append({"name": name, **column})
+        if bounds := _BOUNDS.fullmatch(answer):
+            indicator = {"missingIndicator": True} if bounds[3] and name != target else {}
+            columns.append({"name": name, "type": "Number", "min": bounds[1], "max": bounds[2], **indicator})
+        elif len(items) > 1 and not _MISTYPED_BOUNDS.fullmatch(answer):
+            columns.append({"name": name, "type": "Category", "values": items})
         else:
-            problems.append(f"{name}: give bounds as in 0.5 to 100, or at least two values with commas between them")
-    if len(columns) + len(texts) < 2 and not problems:
-        problems.append("columns: the model needs an input besides the target")
-    refuse(form, problems)
+            form.problems.append(f"{name}: give bounds as in 0.5 to 100, or two or more values with commas, or unused")
+    if len(columns) < 2 and not form.problems:
+        form.problems.append("columns: the model needs an input besides the target")
+    form.require_complete()
 
     in_all_files = set.intersection(*(set(map(comparable, headings)) for headings, _ in found))
-    columns += [{"name": name, "type": "Text"} for name in texts]
     columns = [each if comparable(each["name"]) in in_all_files else each | {"optional": True} for each in columns]
     table = {"columns": columns, "target": target} | ({"person": person} if person else {})
-    check_draft(table, str(form))
-    return table, [rows for _, rows in found]
-
-
-def _answered_column(items: Sequence[str]) -> Json | None:
-    """Return the fields of a column for the items of its answer; None if they are neither bounds nor values."""
-    if bounds := _BOUNDS.fullmatch(", ".join(items)):
-        indicator = {"missingIndicator": True} if bounds[3] else {}
-        return {"type": "Number", "min": bounds[1], "max": bounds[2], **indicator}
-    # Commas within bounds, as in "0,5 to 2,5", must not make a category. Bands such as "18 to 30, 31 to 50" are one.
-    has_one_range = sum(bool(re.search(r"\d +to +-?\d", item)) for item in items) == 1
-    is_mistyped = has_one_range and all(re.fullmatch(r"[-\d. ]+(to[-\d. ]+)?|.*missing", item) for item in items)
-    return {"type": "Category", "values": list(items)} if len(items) > 1 and not is_mistyped else None
-
-
-def with_bounds(table: Json, files: Sequence[TableRows]) -> Json:
-    """Return the table with the bounds of these public rows, and with indicators for numbers that are often missing."""
-    columns = []
-    for column in table["columns"]:
-        has_years = not {DatePart.YEAR, DatePart.ELAPSED}.isdisjoint(column.get("parts", ()))
-        if column["type"] != "Number" and not has_years:
-            columns.append(column)
-            continue
-        names = column.get("names", [column["name"]])
-        values = np.concatenate([rows.columns[name] for rows in files for name in names]).astype(np.float64)
-        if has_years:
-            years = part_of(values, DatePart.YEAR)
-            columns.append(column | _round_bounds(np.nanmin(years), np.nanmax(years) + 1))
-        else:
-            is_indicated = np.isnan(values).mean() > _OFTEN_MISSING and names != [table["target"]]
-            indicator = {"missingIndicator": True} if is_indicated else {}
-            columns.append(column | _round_bounds(np.nanmin(values), np.nanmax(values)) | indicator)
-    return {**table, "columns": columns}
-
-
-def _round_bounds(lowest: float, highest: float) -> Json:
-    """Return a `min` and a `max` around these values, in steps of a hundredth to a tenth of their distance."""
-    highest = highest if highest > lowest else lowest + 1
-    digits = 1 - math.floor(math.log10(highest - lowest))
-    step = 10.0**-digits
-    bounds = {"min": math.floor(lowest / step) * step, "max": math.ceil(highest / step) * step}
-    return {name: f"{value:.{max(0, digits)}f}" for name, value in bounds.items()}
+    check_draft(table, str(to))
+    click.echo(f"categories: {listed((each['name'] for each in columns if 'values' in each), 30) or 'none'}")
+    lowest = next(column.get("min", "-1") for column in columns if column["name"] == target)
+    division = Division(learners, held_out=0.2, min_count=0)
+    return SiteTables(table, {}, [rows for _, rows in found], division, is_never_negative=float(lowest) >= 0)

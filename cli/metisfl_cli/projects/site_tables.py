@@ -5,6 +5,7 @@ This module needs the extra `tables`.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
@@ -16,7 +17,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.faults import Fault
-from metisfl.spec.table import ColumnType, TableSpec, comparable
+from metisfl.spec.table import ColumnType, DatePart, TableSpec, comparable
+from metisfl.tables.date_parts import part_of
 from metisfl.tables.preparation import is_missing
 from metisfl.text import listed
 from metisfl_cli.projects.dates import with_date_parts
@@ -25,7 +27,6 @@ from metisfl_cli.projects.held_out import describe_time_split, unnamed_person
 from metisfl_cli.projects.large_tables import with_common_values, with_listed_numbers
 from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.pooled_rows import PooledRows
-from metisfl_cli.projects.private_tables import declared_table, with_bounds
 from metisfl_cli.projects.rare_values import without_rare_values
 from metisfl_cli.projects.spellings import describe_spellings, separate_spellings, with_one_pair
 from metisfl_cli.projects.spread_dates import names_year, spread_dates, with_spread_time
@@ -55,6 +56,7 @@ _MOST_MAPPINGS = 48
 _CONTRIBUTORS = 3
 """The default number of sites that a masked sum needs."""
 
+_OFTEN_MISSING = 0.02
 _RARE_SHARE = 0.25
 _NEGATIVE = ("0", "no", "n", "false", "negative")
 """Values that nobody would expect to be the positive class, however rare they are."""
@@ -178,22 +180,37 @@ def draft_for_sites(
     texts = [text for each in rows for text in joined_texts(each.columns, of_texts, np.arange(len(each.numbers)))]
     table = with_listed_numbers(table)
     if choices.needs_bounds:
-        table = with_bounds(table, rows)
+        table = _with_bounds(table, rows)
     return SiteTables(table, found_parameters, counts, division, is_never_negative, time_split, evaluators, texts)
 
 
-def declare_for_sites(
-    files: Sequence[Path],
-    target: str | None,
-    parameters: Mapping[str, str],
-    learners: int,
-    choices: Choices,
-    form: Path,
-) -> SiteTables:
-    """Declare the columns from the user's answers in `form`. Only the files' headings and numbers of rows are used."""
-    table, counts = declared_table(files, target, parameters, choices, form)
-    lowest = next(column.get("min", "-1") for column in table["columns"] if column["name"] == table["target"])
-    return SiteTables(table, {}, counts, Division(learners, held_out=0.2, min_count=0), float(lowest) >= 0)
+def _with_bounds(table: Json, files: Sequence[TableRows]) -> Json:
+    """Return the table with the bounds of these public rows, and with indicators for numbers that are often missing."""
+    columns = []
+    for column in table["columns"]:
+        has_years = not {DatePart.YEAR, DatePart.ELAPSED}.isdisjoint(column.get("parts", ()))
+        if column["type"] != "Number" and not has_years:
+            columns.append(column)
+            continue
+        names = column.get("names", [column["name"]])
+        values = np.concatenate([rows.columns[name] for rows in files for name in names]).astype(np.float64)
+        if has_years:
+            years = part_of(values, DatePart.YEAR)
+            columns.append(column | _round_bounds(np.nanmin(years), np.nanmax(years) + 1))
+        else:
+            is_indicated = np.isnan(values).mean() > _OFTEN_MISSING and names != [table["target"]]
+            indicator = {"missingIndicator": True} if is_indicated else {}
+            columns.append(column | _round_bounds(np.nanmin(values), np.nanmax(values)) | indicator)
+    return {**table, "columns": columns}
+
+
+def _round_bounds(lowest: float, highest: float) -> Json:
+    """Return a `min` and a `max` around these values, in steps of a hundredth to a tenth of their distance."""
+    highest = highest if highest > lowest else lowest + 1
+    digits = 1 - math.floor(math.log10(highest - lowest))
+    step = 10.0**-digits
+    bounds = {"min": math.floor(lowest / step) * step, "max": math.ceil(highest / step) * step}
+    return {name: f"{value:.{max(0, digits)}f}" for name, value in bounds.items()}
 
 
 def _chosen_types(target: str | None, target_type: ColumnType | None, choices: Choices) -> dict[str, ColumnType]:

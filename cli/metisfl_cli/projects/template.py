@@ -13,7 +13,6 @@ import click
 from metisfl.host.extras import TABLES
 from metisfl.text import listed
 from metisfl_cli.extras import require
-from metisfl_cli.projects.form import declared_classes
 from metisfl_cli.projects.images import (
     classes_in,
     folder_of_classes,
@@ -23,7 +22,7 @@ from metisfl_cli.projects.images import (
 )
 from metisfl_cli.projects.names import site_names
 from metisfl_cli.projects.pretrained import WEIGHTS_FILE, fetch_network
-from metisfl_cli.projects.private import NEEDS_PRETRAINED, Privacy, private_replacements
+from metisfl_cli.projects.private import NEEDS_PRETRAINED, Privacy, declared_classes, private_replacements
 from metisfl_cli.projects.tables import Choices, quoted, table_yaml
 from metisfl_cli.projects.texts import with_encoder, with_hashed_words
 
@@ -153,12 +152,9 @@ def _with_privacy(template: Template, settings: Mapping[str, str]) -> Template:
     """Return the template with the federation.yaml for differential privacy, for which `settings` are replacements."""
     storage = "      storage: {}  # It keeps the spent budget in a cluster. Remove it for an external site."
     groups = re.sub("(?m)^    - name: .*", rf"\g<0>\n{storage}", template.replacements[_GROUPS])
-    return replace(
-        template,
-        replacements={**template.replacements, **settings, _GROUPS: groups},
-        shared_files=(*template.shared_files, "private/federation.yaml"),
-        is_private=True,
-    )
+    replacements = {**template.replacements, **settings, _GROUPS: groups}
+    files = (*template.shared_files, "private/federation.yaml")
+    return replace(template, replacements=replacements, shared_files=files, is_private=True)
 
 
 def _network_code(replacements: Mapping[str, str]) -> str:
@@ -181,7 +177,8 @@ def for_table(
     """
     require("tables", *TABLES)
     from metisfl.spec.table import ColumnType
-    from metisfl_cli.projects.site_tables import declare_for_sites, draft_for_sites
+    from metisfl_cli.projects.private_tables import declare_for_sites
+    from metisfl_cli.projects.site_tables import draft_for_sites
 
     target_type = ColumnType(TASKS[task]) if task else None
     learners = _DIVIDING_LEARNERS if len(files) == 1 else 1

@@ -66,12 +66,8 @@ def with_encoder(drafted: Mapping[str, Any], texts: Sequence[str], source: str) 
         )
     if features or not classes:
         show_note("Transformers' pipeline can load the export only if texts are the only inputs, and there are classes")
-    remedy = (
-        "Noise limits that"
-        if is_private
-        else "Only the head is trained, unless all external sites allow table.fineTuning"
-    )
-    _show_texts(table, "with the encoder's tokenizer", remedy)
+    remedy = "Only the head is trained, unless all external sites allow table.fineTuning"
+    _show_texts(table, "with the encoder's tokenizer", "The noise limits that" if is_private else remedy)
     return {
         "  table: TABLE": table_yaml(table),
         **architecture(source, encoder.config, encoder.checkpoint_names),

@@ -44,6 +44,16 @@ def held_out_by_checksum(folder):
     return [file for file in sorted(folder.glob("*/*")) if zlib.crc32(file.read_bytes()) % 5 == 0]
 
 
+def test_with_noise_an_image_moves_no_other_to_another_learner(make_context, folder):
+    def parts():
+        return [split(replace(make_context(index, 2), learners_add_noise=True), folder)[1] for index in range(2)]
+
+    before = parts()
+    first = held_out_by_checksum(folder)[0]
+    first.unlink()
+    assert parts() == [[file for file in part if file != first] for part in before]
+
+
 def test_each_burst_has_one_side_and_one_learner_and_only_the_log_counts_them(grouping, folder, caplog):
     caplog.set_level(logging.INFO)
     contexts = [grouping(index, 2) for index in range(2)]

@@ -266,7 +266,8 @@ def _private_metrics(versions: int, dataset: Dataset) -> _Lines:
         yield row("metrics", "none: private metrics need shareSums")
     else:
         yield Plain(f"{_MEASURES}, with random noise.")
-        yield row("metrics", f"a histogram of predictions with noise from this site, for {plural(versions, 'version')}")
+        what = "a histogram of predictions, or a regression's clipped error, with noise from this site"
+        yield row("metrics", f"{what}, for {plural(versions, 'version')}")
 
 
 def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:

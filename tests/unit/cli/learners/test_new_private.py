@@ -79,7 +79,9 @@ def test_the_form_asks_for_everything_at_once_and_no_file_depends_on_the_rows():
     assert not any([spec.best, spec.termination.plateau, spec.training.gradient_steps, privacy.shared_noise])
 
 
-@pytest.mark.parametrize("answer", ["18-100", "0,5 to 2,5", "18 to 100, sometimes missing", "100 to 18"])
+@pytest.mark.parametrize(
+    "answer", ["18-100", "0,5 to 2,5", "18 to 100, sometimes missing", "100 to 18", "18-100, often missing"]
+)
 def test_mistyped_bounds_are_no_category(answer):
     fill_in(age=answer)
     assert "age" in new([rows()], "--epsilon", "3", exit_code=1)[0]
