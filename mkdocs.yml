@@ -73,6 +73,7 @@ nav:
       - What results can show: privacy/disclosure.md
       - Secure aggregation with masks: privacy/masks.md
       - Encrypted models: privacy/encryption.md
+      - A private model: privacy/private-model.md
       - Differential privacy: privacy/differential-privacy.md
       - Private studies: privacy/private-studies.md
       - Site policy: privacy/site-policy.md

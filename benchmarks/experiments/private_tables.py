@@ -60,7 +60,7 @@ RARE = (
     Source("DAAG", "nassCDS", "dead", dropped=("weight", "caseid", "injSeverity", "abcat")),
     Source(
         "survival",
-        "nafld1 (nafld)",
+        "nafld1",
         "status",
         dropped=("id", "case.id", "futime"),
         reshape=lambda rows: rows.assign(status=rows["status"].map({0: "alive", 1: "dead"})),

@@ -36,11 +36,10 @@ def private_replacements(epsilon: str, classes: int, rows: int, *, has_persons: 
 
     A regression has no `classes`, and `rows` is 0 if it is not known.
     """
+    clip_norm, rate, rounds = (1, 0.45, 100) if classes else (0.35, 0.3, 100)
     if is_head:
         # With features of length 20, 28 clips no gradient. A tighter limit learns faster, but shrinks a rare risk.
         clip_norm, rate, rounds = 28 if classes == 2 else 10, 0.025, 40
-    else:
-        clip_norm, rate, rounds = (1, 0.45, 100) if classes else (0.35, 0.3, 100)
     delta = f"0.{1:0{max(5, len(str(rows)))}}"  # It must be less than 1 / rows.
     unit = "all examples of a person" if has_persons else "each example; if a person can have several, use --person"
     click.echo(f"privacy: ε = {epsilon} and δ = {delta} for {unit}")
