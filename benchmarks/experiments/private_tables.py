@@ -178,12 +178,13 @@ class Study:
         )
         loss = getattr(network, "loss", nn.functional.cross_entropy)
         private = GradSampleModule(network)
-        adam = torch.optim.Adam(network.parameters(), betas=(0.8, 0.99), eps=1e-6)
+        beta2 = spec.aggregation.server_optimizer.beta2_or_default
+        adam = torch.optim.Adam(network.parameters(), betas=(0.8, beta2), eps=1e-6)
         limit, noise = float(spec.differential_privacy.clip_norm), _noise(self.epsilon, 1, rounds)
         optimizer = DPOptimizer(adam, noise_multiplier=noise, max_grad_norm=limit, expected_batch_size=len(y))
         parameters = sum(each.numel() for each in network.parameters())
         for step in range(1, rounds + 1):
-            without_correction = (1 - 0.8**step) / (1 - 0.99**step) ** 0.5  # The controller's Adam corrects no bias.
+            without_correction = (1 - 0.8**step) / (1 - beta2**step) ** 0.5  # The controller's Adam corrects no bias.
             rate = spec.aggregation.server_optimizer.learning_rate_or_default * without_correction
             adam.param_groups[0]["lr"] = rate * rate_factor(spec, step - 1, [len(y)], parameters)
             _step(optimizer, loss(private(x), y))

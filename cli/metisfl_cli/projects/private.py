@@ -5,6 +5,7 @@ All functions raise click.ClickException.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -23,6 +24,8 @@ _INTRODUCTION = """\
 """
 _CLASSES = "# The names of the classes' folders, as in: benign, malignant. Of two, put the event last.\nclasses:\n"
 _PATTERN = "# A regular expression that finds the person in an image's path, as in: patient[0-9]+"
+_QUESTION = re.compile(r'^(person|classes| +"[^"\n]*"):\xa0?', re.MULTILINE)  # People omit the space that YAML needs.
+_SYNTAX = 'Keep the indentation of the lines. Put values with quotes or signs in brackets, as in [">50", "1: mild"]'
 
 
 class Privacy(NamedTuple):
@@ -37,9 +40,13 @@ def private_replacements(epsilon: str, classes: int, rows: int, *, has_persons: 
     A regression has no `classes`, and `rows` is 0 if it is not known.
     """
     clip_norm, rate, rounds = (1, 0.45, 100) if classes else (0.35, 0.3, 100)
+    beta2 = 0.99
     if is_head:
         # With features of length 20, 28 clips no gradient. A tighter limit learns faster, but shrinks a rare risk.
         clip_norm, rate, rounds = 28 if classes == 2 else 10, 0.025, 40
+    elif classes == 2:
+        # A rare outcome's first gradients are by far the largest. Adam must forget them, or the risks stay too low.
+        rate, beta2 = 0.25, 0.9
     delta = f"0.{1:0{max(5, len(str(rows)))}}"  # It must be less than 1 / rows.
     unit = "all examples of a person" if has_persons else "each example; if a person can have several, use --person"
     click.echo(f"privacy: ε = {epsilon} and δ = {delta} for {unit}")
@@ -50,6 +57,7 @@ def private_replacements(epsilon: str, classes: int, rows: int, *, has_persons: 
         "unit: UNIT": f"unit: {'Person' if has_persons else 'Example'}",
         "CLIP_NORM": f'"{clip_norm}"',
         "SERVER_RATE": f'"{rate}"',
+        "BETA2": f'"{beta2}"',
         "maxRounds: ROUNDS": f"maxRounds: {rounds}",
         "FINE_TUNED = []": "FINE_TUNED = []  # With differential privacy, only the head is trained.",
     }
@@ -74,9 +82,11 @@ class Form:
                     f"a private project must not depend on the data. Fill in {file}, and repeat this command. If the "
                     "data is public or invented, add --public instead"
                 )
-            answers = yaml.load(decoded(file.read_bytes()), yaml.BaseLoader)  # It keeps no and 01 as they were typed.
+            text = _QUESTION.sub(r"\1: ", decoded(file.read_bytes()).expandtabs(2))
+            answers = yaml.load(text, yaml.BaseLoader)  # It keeps no and 01 as they were typed.
         except (OSError, ValueError, yaml.YAMLError) as error:
-            raise click.ClickException(f"{file} cannot be used: {error}") from error
+            advice = f"\n{_SYNTAX}" if isinstance(error, yaml.YAMLError) else ""
+            raise click.ClickException(f"{file} cannot be used: {error}{advice}") from error
         self._file = file
         self.answers: Mapping[str, Any] = answers if isinstance(answers, dict) else {}
         person = str(self.answers.get("person", "")).strip()

@@ -19,22 +19,30 @@ from metisfl_reader.errors import TableError
 from metisfl_reader.headings import spelled_as_in
 from metisfl_reader.options import FileOptions
 
-_BOUNDS = re.compile(r"(-?\d+(?:\.\d+)?) +to +(-?\d+(?:\.\d+)?)(, often missing)?", re.IGNORECASE)
-_MISTYPED_BOUNDS = re.compile(r"[-\d., ]+ to [-\d., ]+|.*\d.*, \w+ missing", re.IGNORECASE)
+_BOUNDS = re.compile(r"(-?\d+(?:\.\d+)?) +to +(-?\d+(?:\.\d+)?)", re.IGNORECASE)
+_MISTYPED_BOUNDS = re.compile(r"[-\d., ]+ to [-\d., ]+|-?[\d.]+ *(to|-|–) *-?[\d.][^,]*,\D*", re.IGNORECASE)
+"""Bounds with commas in their numbers, or one range and then words. The values of bands have further numbers."""
+
 _PERSON = "# The heading of the column that identifies a row's person."
 _COLUMNS = """\
 # Answer in one of these ways:
 #   18 to 100                 A number. Other values are moved to these bounds. Narrow bounds mean less noise.
 #   0 to 20, often missing    The same, and the model also learns from the absence of a value.
 #   no, yes                   A category, as the files spell it. Other values count as missing. List every class of
-#                             the target, with the event last. If values have commas, write ["a, b", "c"].
+#                             the target, with the event last. If values have signs, write ["a, b", "#2", ">50"].
 #   unused                    An identifier, a date, or anything that is not known when you predict.
 columns:
 """
 
 
 def declare_for_sites(
-    files: Sequence[Path], target: str | None, parameters: Mapping[str, str], learners: int, choices: Choices, to: Path
+    files: Sequence[Path],
+    target: str | None,
+    target_type: str | None,
+    parameters: Mapping[str, str],
+    learners: int,
+    choices: Choices,
+    to: Path,
 ) -> SiteTables:
     """Declare the columns from the form `to`, without using any value of the files. Raises click.ClickException."""
     if target is None or choices.time:
@@ -45,6 +53,7 @@ def declare_for_sites(
         target = spelled_as_in(names, target)
         texts = [spelled_as_in(names, name) for name in choices.texts]
         unused = {spelled_as_in(names, name) for name in (*choices.excluded, choices.person) if name} - {target}
+        types = {spelled_as_in(names, name): "Category" for name in choices.categories} | {target: target_type}
         asked = [name for name in names if name not in (*unused, *texts)]
         questions = _COLUMNS + "".join(f"  {quoted(name)}: \n" for name in asked)
         form = Form(to, "" if choices.person or choices.no_person else _PERSON, questions)
@@ -56,17 +65,22 @@ def declare_for_sites(
     answers = form.answers["columns"] if isinstance(form.answers.get("columns"), dict) else {}
     columns: list[Json] = [{"name": name, "type": "Text"} for name in texts]
     for name in asked:
-        items = items_of(answers.get(name))
+        typed = items_of(answers.get(name))
+        items = [item for item in typed if item.casefold() != "often missing"]
         answer = ", ".join(items)
-        if name != target and (name == person or answer.casefold() == "unused"):
+        if name != target and (name == person or answer.casefold().partition(",")[0] == "unused"):
             continue
         if bounds := _BOUNDS.fullmatch(answer):
-            indicator = {"missingIndicator": True} if bounds[3] and name != target else {}
+            indicator = {"missingIndicator": True} if items != typed and name != target else {}
             columns.append({"name": name, "type": "Number", "min": bounds[1], "max": bounds[2], **indicator})
         elif len(items) > 1 and not _MISTYPED_BOUNDS.fullmatch(answer):
             columns.append({"name": name, "type": "Category", "values": items})
         else:
             form.problems.append(f"{name}: give bounds as in 0.5 to 100, or two or more values with commas, or unused")
+    for column in columns:
+        if (wanted := types.get(column["name"])) and wanted != column["type"]:
+            needed = "its values with commas" if wanted == "Category" else "its bounds"
+            form.problems.append(f"{column['name']}: --task or --category makes this a {wanted}, so give {needed}")
     if len(columns) < 2 and not form.problems:
         form.problems.append("columns: the model needs an input besides the target")
     form.require_complete()

@@ -184,7 +184,7 @@ def for_table(
     learners = _DIVIDING_LEARNERS if len(files) == 1 else 1
     form = privacy.form if privacy else None
     if form:
-        sites = declare_for_sites(files, target, parameters, learners, choices, form)
+        sites = declare_for_sites(files, target, target_type, parameters, learners, choices, form)
     else:
         choices = choices._replace(needs_texts=bool(encoder), needs_bounds=bool(privacy))
         sites = draft_for_sites(files, target, target_type, parameters, learners, choices)

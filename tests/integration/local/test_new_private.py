@@ -50,6 +50,20 @@ def test_a_rare_outcome_gets_the_right_order_and_the_right_mean_risk(tmp_path: P
 
 
 @pytest.mark.slow
+def test_a_very_rare_outcome_with_useless_columns_gets_no_overconfident_risks(tmp_path: Path) -> None:
+    def table(seed: int) -> pd.DataFrame:
+        random = np.random.default_rng(seed)
+        inputs = pd.DataFrame(random.choice(["no", "yes"], (30_000, 12), p=[0.8, 0.2])).add_prefix("x")
+        return inputs.assign(died=np.where(np.arange(30_000) % 200, "no", "yes"))
+
+    form = "person: none\ncolumns:\n  died: no, yes\n" + "".join(f"  x{number}: no, yes\n" for number in range(12))
+    trained(tmp_path, table(0), form, "died")
+    risks = np.array(metisfl.predict(tmp_path / "out", table(1)).columns["probability of yes"])
+    # Each true risk is 1 in 200. The log loss may be a fifth above that of this answer.
+    assert -(np.log(risks) + 199 * np.log1p(-risks)).mean() < 1.2 * -(np.log(1 / 200) + 199 * np.log(199 / 200))
+
+
+@pytest.mark.slow
 def test_a_regression_of_persons_with_shared_noise_reports_only_a_clipped_error(tmp_path: Path) -> None:
     rows = patients(12_000, 0)[["age", "smoker", "pressure"]].assign(id=np.arange(12_000) // 2)
     form = "person: id\ncolumns:\n  age: 0 to 110\n  smoker: no, yes\n  pressure: 60 to 200\n"

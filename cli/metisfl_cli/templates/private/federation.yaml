@@ -23,7 +23,7 @@ spec:
   training: {steps: 1, batchSize: 1000000, learningRate: "1"}
   aggregation:
     # The controller lowers this rate by itself if there are few examples for the budget.
-    serverOptimizer: {type: Adam, learningRate: SERVER_RATE, schedule: Falling, beta1: "0.8", tau: "0.000001"}
+    serverOptimizer: {type: Adam, learningRate: SERVER_RATE, schedule: Falling, beta1: "0.8", beta2: BETA2, tau: "0.000001"}
   termination:
     maxRounds: ROUNDS  # The budget lasts for exactly so many, and the last version is the result.
   # In a cluster, the controller stops an hour after the end. Commands that need it start it again.

@@ -280,7 +280,8 @@ class Monitor:
             f"{name} (± {estimate.error:.2g})" for name, estimate in counts.estimates().items() if not estimate.is_shown
         ]
         if hidden_metrics:
-            message = f"too few rows for {' and '.join(hidden_metrics)}; hold out more rows, or evaluate fewer versions"
+            advice = "use `metisfl evaluate` on rows that need no protection, or hold out more rows in the next study"
+            message = f"too few rows for {' and '.join(hidden_metrics)}; {advice}"
             self._warnings.add(WarningReason.TOO_FEW_ROWS, message, round=known.version)
 
     async def before_end(self, plan: Plan, final: int | None) -> None:

@@ -80,11 +80,37 @@ def test_the_form_asks_for_everything_at_once_and_no_file_depends_on_the_rows():
 
 
 @pytest.mark.parametrize(
-    "answer", ["18-100", "0,5 to 2,5", "18 to 100, sometimes missing", "100 to 18", "18-100, often missing"]
+    "answer",
+    [
+        *("18-100", "0,5 to 2,5", "18 to 100, sometimes missing", "100 to 18", "18-100, often missing"),
+        *("18 to 100, missing", "18 to 100 years, can be missing", "18-100, NA", "18 to 100, often missing."),
+    ],
 )
 def test_mistyped_bounds_are_no_category(answer):
     fill_in(age=answer)
     assert "age" in new([rows()], "--epsilon", "3", exit_code=1)[0]
+
+
+def test_a_form_as_people_type_it():
+    FORM.parent.mkdir()
+    FORM.write_text(
+        'person:none\ncolumns:\n  "id": unused, an identifier\n\t"age":18 to 100\n'
+        '  "smoker": no, yes, often missing\n  "y": 0 to 300\n'
+    )
+    _, spec = new([rows()], "--epsilon", "3")
+    age, smoker, _ = spec.table.columns
+    assert (age.min, age.max, age.missing_indicator, smoker.values) == ("18", "100", None, ["no", "yes"])
+
+
+def test_values_that_yaml_cannot_read_get_advice():
+    fill_in(age=">50, <=50")
+    assert "in brackets" in new([rows()], "--epsilon", "3", exit_code=1)[0]
+
+
+def test_options_that_contradict_the_form_are_not_ignored():
+    fill_in()
+    told, _ = new([rows()], "--epsilon", "3", "--task", "classification", "--category", "age", exit_code=1)
+    assert [line.split(":")[0].strip() for line in told.splitlines()[1:]] == ["age", "y"]
 
 
 def test_bands_are_a_category_and_a_named_person_is_the_unit():
