@@ -113,7 +113,7 @@ jax-adapter: $(ADAPTERS)
 	XLA_FLAGS='$(QUICK_XLA)' $(PYTEST) -m "not slow" $(call tests_of,jax)
 
 flower-adapter: $(ADAPTERS)
-	$(FLOWER)/bin/python -m pytest $(call tests_of,flower)
+	$(FLOWER)/bin/python -m pytest -m "not slow" $(call tests_of,flower)
 
 outcomes: $(READY) ## Check that federations learn as much as a plain training loop
 	$(PYTEST) $(TWO_WORKERS) -m "not slow" tests/outcomes
@@ -170,6 +170,7 @@ frameworks: $(TENSORFLOW) adapters ## `make adapters` with TensorFlow, bitsandby
 	KERAS_BACKEND=torch $(PYTEST) -m slow $(MAIN_ADAPTER_TESTS)
 	KERAS_BACKEND=torch $(PYTEST) -m slow $(call tests_of,keras)
 	$(PYTEST) -m slow $(call tests_of,jax)
+	$(FLOWER)/bin/python -m pytest -m slow $(call tests_of,flower)
 	$(PYTEST) $(call tests_of,qlora) tests/integration/script
 	$(FLOWER)/bin/python -m pytest -k flwr tests/integration/confinement/test_confined_studies.py
 	for backend in tensorflow jax; do \

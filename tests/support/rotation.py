@@ -11,8 +11,8 @@ import pytest
 
 Test = TypeVar("Test")
 
-SHARES = 20
-"""A share takes about four minutes on two slow cores. Raise this number as the slow tests grow."""
+SHARES = 30
+"""A share takes about two minutes on two slow cores. Raise this number as the slow tests grow."""
 MAX_TIMEOUT = 600
 """A test with a longer timeout does not rotate, because it alone can take longer than a share."""
 NEVER = (

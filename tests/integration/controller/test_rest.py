@@ -168,6 +168,7 @@ async def test_other_controllers_are_read_only(local: Callable[..., Any]) -> Non
             assert (await stream.next())["actions"] == []
 
 
+@pytest.mark.slow
 async def test_every_answer_is_as_the_schema_says(local: Callable[..., Any], tmp_path: Path) -> None:
     """Schemathesis sends valid and invalid requests. It would wait for the end of /v1/events."""
     async with local() as (table, _):

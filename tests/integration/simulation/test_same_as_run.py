@@ -49,7 +49,7 @@ def warnings_of(result: dict[str, Any]) -> list[dict[str, Any]]:
         (STATEFUL | {"learner": {"entrypoint": "clients:Kept"}}, set()),
         pytest.param(SMALL | {"learner": {"entrypoint": "clients:KeptWithTorch"}}, set(), marks=pytest.mark.slow),
         (CUSTOM, set()),
-        (CUSTOM | {"transport": {"codec": "Int4"}}, set()),
+        pytest.param(CUSTOM | {"transport": {"codec": "Int4"}}, set(), marks=pytest.mark.slow),
         pytest.param(TORCH, set(), marks=pytest.mark.slow),
         (NAN, {"MetricLeftOut", "TrainingMetricLeftOut"}),
         (PRIVATE_AUC, {"ScoresNotMasked"}),

@@ -119,6 +119,7 @@ def test_an_interrupted_sweep_continues_to_the_bytes_of_single_simulations(tmp_p
     assert "The same in all seeds: the initial model; the sites' sizes" in row["notes"]
 
 
+@pytest.mark.slow
 def test_a_repeated_sweep_notices_a_changed_data_folder_but_not_what_its_learners_have_written(tmp_path):
     (tmp_path / "writing.py").write_text(
         "from pathlib import Path\n"
@@ -198,6 +199,7 @@ def test_a_failed_run_is_repeated_when_its_cause_may_be_gone(tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_a_full_disk_stops_the_sweep_and_the_same_command_continues_it(tmp_path):
     (tmp_path / "filling.py").write_text(
         "import errno, os, clients\n"

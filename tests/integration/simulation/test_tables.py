@@ -45,6 +45,7 @@ def test_a_new_table_project_has_the_statistics_and_the_model_of_a_run(tmp_path)
     assert summary(tmp_path / "simulated")["statistics"] == run["statistics"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("preloaded_torch")
 def test_a_wide_table_with_weak_markers_is_learned_as_by_a_pooled_regression(tmp_path):
     random = np.random.default_rng(0)
