@@ -52,9 +52,10 @@ def price(context: click.Context, /, public: bool, **options: Any) -> None:
         click.echo(f"training with {label}", err=True)
         with TemporaryDirectory(prefix="metisfl-price-") as scratch, sweep_errors():
             project, output = Path(scratch, "project"), Path(scratch, "output")
+            # The user cannot act on advice about a project that is thrown away.
             with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
                 context.invoke(new, folder=project, epsilon=epsilon, public=bool(epsilon), **options)
-            simulate(project, overrides=_EXACT_METRICS if epsilon else {}, output=output, progress=False)
+                simulate(project, overrides=_EXACT_METRICS if epsilon else {}, output=output, progress=False)
             record = read_record(output / "summary.json")
         metrics[label] = {metric.name: metric.value for metric in record.result.metrics}
 
