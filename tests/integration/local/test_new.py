@@ -4,25 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
-import sys
 from importlib.util import find_spec
 from pathlib import Path
 
 import numpy as np
 import pytest
 
+from tests.integration.local.interpreter import run
 from tests.support.growing_table import MONTHS, held_out_loss, write_month
-from tests.support.waiting import HANG_SECONDS
-
-
-def run(folder: Path, *arguments: str) -> str:
-    """Returns what Python prints."""
-    done = subprocess.run(
-        [sys.executable, *arguments], cwd=folder, capture_output=True, text=True, timeout=HANG_SECONDS
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ import pytest
 from sklearn.metrics import roc_auc_score
 
 import metisfl
-from tests.integration.local.test_new import run
+from tests.integration.local.interpreter import run
 
 SHARED = ("--set=privacy.secureAggregation.type=Masks", "--set=privacy.differentialPrivacy.sharedNoise.colluders=1")
 
