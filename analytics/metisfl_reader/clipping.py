@@ -35,7 +35,8 @@ def read_clipped(
 ) -> TableRows:
     """Read like `read_rows`, but move numbers to their nearest bound, and treat unknown categories as missing.
 
-    An unknown value of `outcomes` is still refused. Dropping its rows would show in the number of examples.
+    An unknown value of `outcomes` is still refused. Dropping its rows would show in the number of examples. The
+    warning of changed values is in the rows' `warnings`, and is not logged.
     """
     # The digests of rows must not depend on the bounds, so values are clipped afterwards.
     lenient = {column.name for column in columns if column.name not in outcomes}
@@ -43,9 +44,7 @@ def read_clipped(
     rows, counts = clip(rows, columns)
     if not counts:
         return rows
-    private_text = describe_clipped(rows.name, counts)
-    log(f"{CLIPPED} ({private_text})")
-    warning = (WarningReason.VALUES_BEYOND_BOUNDS.value, CLIPPED, private_text)
+    warning = (WarningReason.VALUES_BEYOND_BOUNDS.value, CLIPPED, describe_clipped(rows.name, counts))
     return replace(rows, warnings=[*rows.warnings, warning])
 
 

@@ -72,6 +72,8 @@ class Form:
     def __init__(self, file: Path, about_person: str, questions: str) -> None:
         import yaml
 
+        from metisfl.spec.reading.documents import parse_documents
+
         if about_person:
             questions = f"{about_person}\n# Write none if no person has more than one example.\nperson:\n\n{questions}"
         try:
@@ -83,9 +85,9 @@ class Form:
                     "data is public or invented, add --public instead"
                 )
             text = _QUESTION.sub(r"\1: ", decoded(file.read_bytes()).expandtabs(2))
-            answers = yaml.load(text, yaml.BaseLoader)  # It keeps no and 01 as they were typed.
-        except (OSError, ValueError, yaml.YAMLError) as error:
-            advice = f"\n{_SYNTAX}" if isinstance(error, yaml.YAMLError) else ""
+            answers = next(parse_documents(text, yaml.BaseLoader), None)  # It keeps no and 01 as they were typed.
+        except (OSError, ValueError) as error:
+            advice = f"\n{_SYNTAX}" if "not YAML" in str(error) else ""
             raise click.ClickException(f"{file} cannot be used: {error}{advice}") from error
         self._file = file
         self.answers: Mapping[str, Any] = answers if isinstance(answers, dict) else {}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -22,6 +23,9 @@ from metisfl_reader.options import FileOptions
 _BOUNDS = re.compile(r"(-?\d+(?:\.\d+)?) +to +(-?\d+(?:\.\d+)?)", re.IGNORECASE)
 _MISTYPED_BOUNDS = re.compile(r"[-\d., ]+ to [-\d., ]+|-?[\d.]+ *(to|-|–) *-?[\d.][^,]*,\D*", re.IGNORECASE)
 """Bounds with commas in their numbers, or one range and then words. The values of bands have further numbers."""
+
+_PAIR = re.compile(r"\(?(-?\d+(?:\.\d+)?), (-?\d+(?:\.\d+)?)\)?")
+"""Two numbers can be bounds or codes. Only consecutive ones, such as 0 and 1, are taken as codes without asking."""
 
 _PERSON = "# The heading of the column that identifies a row's person."
 _COLUMNS = """\
@@ -73,6 +77,9 @@ def declare_for_sites(
         if bounds := _BOUNDS.fullmatch(answer):
             indicator = {"missingIndicator": True} if items != typed and name != target else {}
             columns.append({"name": name, "type": "Number", "min": bounds[1], "max": bounds[2], **indicator})
+        elif (pair := _PAIR.fullmatch(answer)) and abs(float(pair[1]) - float(pair[2])) != 1 and not types.get(name):
+            option = "--task classification" if name == target else f"--category {shlex.quote(name)}"
+            form.problems.append(f"{name}: write {pair[1]} to {pair[2]} for bounds, or add {option} for two values")
         elif len(items) > 1 and not _MISTYPED_BOUNDS.fullmatch(answer):
             columns.append({"name": name, "type": "Category", "values": items})
         else:

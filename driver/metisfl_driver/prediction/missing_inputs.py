@@ -18,9 +18,10 @@ from metisfl.text import listed, plural
 def complete_columns(statistics: StatisticsDocument | None) -> list[str]:
     """Return the columns whose statistics cover all learners and show no missing values.
 
-    A small count that is withheld is treated like none, or the warning would reveal it.
+    A small count that is withheld is treated like none, or the warning would reveal it. Private statistics show no
+    column as complete, because their noise hides even large counts.
     """
-    if statistics is None:
+    if statistics is None or statistics.count_error is not None:
         return []
     return [each.name for each in statistics.columns if each.learners == statistics.learners and not each.missing]
 

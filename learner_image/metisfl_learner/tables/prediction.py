@@ -16,7 +16,7 @@ from metisfl.tables.preparation import Preparation
 from metisfl.wire.model_files import PREPARATION_FILE, read_preparation
 from metisfl_learner.tables.new_rows import NewRows
 from metisfl_learner.tables.splitting import EVALUATE_ON
-from metisfl_reader.clipping import read_clipped
+from metisfl_reader.clipping import CLIPPED, read_clipped
 from metisfl_reader.derivation import Derivation
 from metisfl_reader.errors import TableError
 from metisfl_reader.options import PREFIX, FileOptions
@@ -99,6 +99,9 @@ def _prepare_new_rows(
         if f"parameter {PREFIX}" in str(error).replace("'", ""):
             error.add_note("Give parameters as in read_inputs(model, source, parameters={'table.NAME': 'VALUE'}).")
         raise
+    for _, message, private in rows.warnings:
+        if message == CLIPPED:  # The reader has logged the others.
+            log(f"{message} ({private})")
     return NewRows(Derivation(rows, recipe, clips=clips).table(inputs), preparation)
 
 

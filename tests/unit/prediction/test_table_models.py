@@ -355,11 +355,20 @@ def test_a_runs_own_statistics_come_before_an_inherited_scaling():
 
 
 @pytest.mark.parametrize(
-    ("fields", "is_named"), [({"missing": 0}, True), ({}, True), ({"missing": 20}, False), ({"learners": 1}, False)]
+    ("fields", "noise", "is_named"),
+    [
+        ({"missing": 0}, None, True),
+        ({}, None, True),
+        ({"missing": 20}, None, False),
+        ({"learners": 1}, None, False),
+        ({"missing": 0}, 40, False),
+    ],
 )
-def test_a_missing_value_is_named_if_the_statistics_show_none(regression, patients, monkeypatch, fields, is_named):
+def test_a_missing_value_is_named_if_the_statistics_show_none(
+    regression, patients, monkeypatch, fields, noise, is_named
+):
     age = ColumnStatistics(name="age", **{"learners": 2} | fields)
-    statistics = StatisticsDocument(learners=2, rows=100, min_count=11, columns=[age])
+    statistics = StatisticsDocument(learners=2, rows=100, min_count=11, columns=[age], count_error=noise)
     of_run = Provenance.of_run
     monkeypatch.setattr(Provenance, "of_run", lambda folder: replace(of_run(folder), statistics=statistics))
     patients.assign(age=patients.age.mask(patients.index == 3)).to_csv("new.csv", index=False)

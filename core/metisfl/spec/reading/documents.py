@@ -35,7 +35,7 @@ def read_documents(path: Path) -> list[Any]:
     return list(parse_documents(read_yaml(path)))
 
 
-def parse_documents(text: str, reader: type[Loader] = Loader) -> Iterator[Any]:
+def parse_documents(text: str, reader: type[Loader | yaml.BaseLoader] = Loader) -> Iterator[Any]:
     """The YAML documents in `text`, one at a time. Raises SpecError."""
     try:
         check_limits(text)
@@ -107,7 +107,7 @@ def _key_text(key: object) -> str:
 class _Inspection:
     """Refuses duplicate keys, unknown tags and loops before any object is created from the nodes."""
 
-    def __init__(self, loader: yaml.SafeLoader) -> None:
+    def __init__(self, loader: yaml.SafeLoader | yaml.BaseLoader) -> None:
         self._loader = loader
         self._ancestor_ids: set[int] = set()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import runpy
 from dataclasses import replace
 from pathlib import Path
@@ -89,6 +90,41 @@ def test_the_form_asks_for_everything_at_once_and_no_file_depends_on_the_rows():
 def test_mistyped_bounds_are_no_category(answer):
     fill_in(age=answer)
     assert "age" in new([rows()], "--epsilon", "3", exit_code=1)[0]
+
+
+@pytest.mark.parametrize("answer", ["0, 100", "[0, 100]", "(0,100)", "0, 100, often missing"])
+def test_two_numbers_are_a_category_only_if_they_are_consecutive_or_an_option_says_so(answer):
+    fill_in(age=answer, smoker="2, 1", y=answer)
+    told, _ = new([rows()], "--epsilon", "3", exit_code=1)
+    assert [line.strip() for line in told.splitlines()[1:]] == [
+        "age: write 0 to 100 for bounds, or add --category age for two values",
+        "y: write 0 to 100 for bounds, or add --task classification for two values",
+    ]
+    fill_in(age="36, 60", smoker="2, 1", y="-1, 1")
+    _, spec = new([rows()], "--epsilon", "3", "--category", "age", "--task", "classification")
+    assert [column.values for column in spec.table.columns] == [["36", "60"], ["2", "1"], ["-1", "1"]]
+
+
+def test_a_second_answer_does_not_replace_the_first():
+    fill_in()
+    FORM.write_text(FORM.read_text() + '  "age": unused\n')
+    told, _ = new([rows()], "--epsilon", "3", exit_code=1)
+    assert re.search("line 7.*age.* is written twice", told)
+
+
+def test_a_site_logs_once_that_it_has_clipped(caplog):
+    fill_in(age="30 to 80")
+    new([rows(), rows()], "--epsilon", "3")
+    federation = FederationFile.read(Path("project/federation.yaml")).checked()
+    terms = LocalTerms(federation, PartitionPlan.of(federation.spec)).of("a", 0)
+    with caplog.at_level("INFO"):
+        execution.prepare(
+            "learner:MyLearner",
+            runpy.run_path("project/learner.py")["MyLearner"],
+            local_context(terms, {}),
+            terms.transport,
+        )
+    assert caplog.text.count("values beyond min or max are clipped") == 1
 
 
 def test_a_form_as_people_type_it():
