@@ -6,9 +6,9 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from metisfl.display.formatting import number, printable, size
+from metisfl.display.formatting import printable, size
 from metisfl.sites.ledger import Entry
-from metisfl.text import plural
+from metisfl.text import number, plural
 
 _TERMS = ("federation", "learnerId", "entrypoint", "command", "parameters", "ownParameters", "analyses")
 _UPLOADS = ("model", "update", "frozen")

@@ -1,4 +1,4 @@
-"""Counts, lists and names in messages."""
+"""Counts, numbers, lists and names in messages."""
 
 from __future__ import annotations
 
@@ -8,6 +8,12 @@ from collections.abc import Collection, Iterable, Sequence
 
 def plural(count: int, noun: str) -> str:
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
+def number(value: float, digits: int = 4) -> str:
+    """Format a number with so many significant digits. As on the web page, all digits before the point are shown."""
+    text = f"{value:.{digits}g}"
+    return f"{value:.0f}" if "e+" in text and abs(value) < 1e15 else text
 
 
 def shortened(items: Iterable[str], most: int, ending: str = "") -> list[str]:

@@ -8,8 +8,9 @@ from datetime import timedelta
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
-from metisfl.display.formatting import duration, goal, number, shape
+from metisfl.display.formatting import duration, goal, shape
 from metisfl.display.training import training_line
+from metisfl.text import number
 from metisfl_simulation.messages import Status
 from metisfl_simulation.scenario import Scenario
 

@@ -13,11 +13,11 @@ import numpy as np
 from metisfl.differential_privacy.accountant import epsilon_of
 from metisfl.differential_privacy.budget import Budget, BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_noise, statistics_cost, statistics_noise
-from metisfl.display.formatting import number, size
+from metisfl.display.formatting import size
 from metisfl.host.platforms import peak_memory
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
-from metisfl.text import listed, plural, shortened
+from metisfl.text import listed, number, plural, shortened
 from metisfl.wire.layout import Buffer, Layout, is_float, numpy_dtype
 from metisfl_cli.trial import extensions as trial_extensions
 from metisfl_cli.trial import learner as trial

@@ -8,10 +8,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import BinaryIO, TypeVar
 
+from metisfl import text
 from metisfl.api import BestVersion
 from metisfl.api.documents import ValidationDocument
 from metisfl.api.warnings import WarningReason
-from metisfl.display import formatting
 from metisfl.host.disks import disk_errors
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -475,7 +475,7 @@ class CommittedState:
         if best_ever is None:
             self._warn_of_unreported_metric(criterion)
         elif self.best is None or best_ever.value != self.best.value:
-            value = formatting.number(best_ever.value, 6)
+            value = text.number(best_ever.value, 6)
             message = f"version {best_ever.version} had the best {criterion.metric}, {value}, but is no longer stored"
             self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
         elif (peak := await self.in_store(lambda: self.store.history.earlier_peak(criterion))) is not None:

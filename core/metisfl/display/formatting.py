@@ -11,7 +11,7 @@ from metisfl.spec.gradient_steps import steps_of
 from metisfl.spec.selection import SelectionType
 from metisfl.spec.termination import MetricSource
 from metisfl.spec.transport import CodecName, CompressionType, TransportSpec
-from metisfl.text import plural
+from metisfl.text import number, plural
 
 _LEADING_METRICS = ("auc", "recall", "precision")
 
@@ -50,12 +50,6 @@ def size(count: int) -> str:
             return f"{int(amount)} B" if unit == "B" else f"{amount:.1f} {unit}"
         amount /= 1024
     return f"{amount:.1f} TiB"
-
-
-def number(value: float, digits: int = 4) -> str:
-    """Format a number with so many significant digits. As on the web page, all digits before the point are shown."""
-    text = f"{value:.{digits}g}"
-    return f"{value:.0f}" if "e+" in text and abs(value) < 1e15 else text
 
 
 def activity_name(activity: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from metisfl.display.formatting import number
+from metisfl.text import number
 
 _LOWER_IS_BETTER = frozenset({"rmse", "log_loss"})
 

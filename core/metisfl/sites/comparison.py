@@ -8,13 +8,14 @@ from typing import Annotated, Self
 
 from pydantic import Field, FiniteFloat
 
-from metisfl.display.formatting import metric_order, number, printable
+from metisfl.display.formatting import metric_order, printable
 from metisfl.display.intervals import interval_text, verdict
 from metisfl.host.files import regular_file
 from metisfl.local_baseline import BaselineRound, Criterion, best_round
 from metisfl.metrics.intervals import Interval
 from metisfl.sites.outcome import COMPARISON_FILE
 from metisfl.spec.fields import MetricName, SpecModel
+from metisfl.text import number
 from metisfl.wire.limits import MAX_COUNT, MAX_METRICS
 
 _MAX_BYTES = 1 << 16

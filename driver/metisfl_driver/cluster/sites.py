@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 from metisfl.api import EvaluationDocument, FederationDocument
 from metisfl.api.documents import LearnerState, ValidationRow
-from metisfl.display.formatting import number, state_name
+from metisfl.display.formatting import state_name
 from metisfl.display.intervals import interval_text
 from metisfl.metrics.intervals import OF_CELLS
-from metisfl.text import listed
+from metisfl.text import listed, number
 from metisfl.wire.limits import GLOBAL_MODEL
 from metisfl_driver.display.columns import in_columns
 

@@ -15,22 +15,12 @@ from rich.text import Text
 
 from metisfl.api import EvaluatorDocument, FederationDocument, FederationState, LearnerDocument
 from metisfl.display.estimate import time_left
-from metisfl.display.formatting import (
-    compiling,
-    duration,
-    goal,
-    has_problem,
-    number,
-    shape,
-    size,
-    state_name,
-    training_time,
-)
+from metisfl.display.formatting import compiling, duration, goal, has_problem, shape, size, state_name, training_time
 from metisfl.display.rows import partial_coverage
 from metisfl.display.training import training_line
 from metisfl.display.work import first_advice, timing
 from metisfl.spec import Federation
-from metisfl.text import plural
+from metisfl.text import number, plural
 from metisfl_driver.display.interface import Snapshot
 from metisfl_driver.display.trends import sparkline, trends
 

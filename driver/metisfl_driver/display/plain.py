@@ -11,21 +11,12 @@ from metisfl.api import FederationDocument, FederationState, LearnerDocument, Me
 from metisfl.api.documents import LearnerState
 from metisfl.api.reasons import RunReason
 from metisfl.display.estimate import time_left
-from metisfl.display.formatting import (
-    compiling,
-    duration,
-    evaluators_name,
-    goal,
-    number,
-    shape,
-    state_name,
-    training_name,
-)
+from metisfl.display.formatting import compiling, duration, evaluators_name, goal, shape, state_name, training_name
 from metisfl.display.rows import partial_coverage
 from metisfl.display.training import training_line
 from metisfl.display.work import first_advice, work_summary
 from metisfl.spec import Federation
-from metisfl.text import plural
+from metisfl.text import number, plural
 from metisfl_driver.display.interface import Snapshot
 
 _TRAINING = "training"

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
-from metisfl.display.formatting import number, printable
-from metisfl.text import plural
+from metisfl.display.formatting import printable
+from metisfl.text import number, plural
 from metisfl_analyses.presenting import excluded_lines
 from metisfl_driver.display.columns import in_columns
 

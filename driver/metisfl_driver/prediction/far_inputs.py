@@ -17,10 +17,9 @@ from typing import NamedTuple
 import numpy as np
 
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.display.formatting import number
 from metisfl.spec.table import Scaling
 from metisfl.tables.preparation import Columns, Preparation
-from metisfl.text import listed, plural
+from metisfl.text import listed, number, plural
 
 _DESCRIBED_COLUMNS = 3  # In a wide table, one odd row can be far in thousands of columns.
 

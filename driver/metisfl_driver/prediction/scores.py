@@ -10,11 +10,11 @@ import numpy as np
 
 from metisfl.api.changes import TrivialBaseline
 from metisfl.api.documents import Estimate, ValidationDocument
-from metisfl.display.formatting import metric_order, number, printable
+from metisfl.display.formatting import metric_order, printable
 from metisfl.display.intervals import interval_text, metric_title
 from metisfl.metrics.paired import pseudo_values
 from metisfl.metrics.pooled import values_of
-from metisfl.text import plural
+from metisfl.text import number, plural
 from metisfl_analyses.presenting import table
 from metisfl_driver.display.analyses import block_lines
 from metisfl_learner.pooling import PooledMetrics

@@ -16,8 +16,9 @@ from rich.console import Console
 from metisfl.api import FederationDocument, FederationState, LearnerDocument
 from metisfl.api.documents import WorkDocument
 from metisfl.display.estimate import time_left
-from metisfl.display.formatting import duration, goal, number, shape, size
+from metisfl.display.formatting import duration, goal, shape, size
 from metisfl.spec import Federation, parse_federation
+from metisfl.text import number
 from metisfl_driver.display.interface import Snapshot
 from metisfl_driver.display.live import LiveDisplay, frame
 from metisfl_driver.display.plain import PlainDisplay, QuietDisplay

@@ -14,11 +14,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.api import MetricValue
-from metisfl.display.formatting import best_text, duration, number, size, training_time
+from metisfl.display.formatting import best_text, duration, size, training_time
 from metisfl.display.intervals import interval_text
 from metisfl.display.rows import partial_coverage
 from metisfl.spec.flat import flat_fields, flat_values, shown_value
-from metisfl.text import listed
+from metisfl.text import listed, number
 from metisfl_driver.display.columns import in_blocks
 from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round
 from metisfl_driver.local.results.record import RunRecord

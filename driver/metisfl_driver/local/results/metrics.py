@@ -7,12 +7,12 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 
 from metisfl.api import FederationDocument, MetricValue, ModelDocument, RoundDocument
-from metisfl.display.formatting import evaluators_name, number, printable
+from metisfl.display.formatting import evaluators_name, printable
 from metisfl.display.intervals import metric_title, supported_digits
 from metisfl.display.rows import partial_coverage
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
 from metisfl.spec.termination import MetricSource
-from metisfl.text import plural
+from metisfl.text import number, plural
 from metisfl_driver.local.results.record import RunRecord
 
 

@@ -15,7 +15,7 @@ from metisfl.api import (
 )
 from metisfl.api.warnings import WarningReason
 from metisfl.display.caveats import NAMED_MODELS, PERSONAL_TENSORS
-from metisfl.display.formatting import best_text, duration, evaluators_name, number
+from metisfl.display.formatting import best_text, duration, evaluators_name
 from metisfl.display.held_out import held_out_text
 from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import closing_lines
@@ -23,7 +23,7 @@ from metisfl.faults import next_step
 from metisfl.spec import SpecError
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
-from metisfl.text import listed, plural
+from metisfl.text import listed, number, plural
 from metisfl.wire.model_files import NAMED_FOLDER, PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder

@@ -18,7 +18,7 @@ from rich.table import Table
 
 from metisfl.api import WarningDocument
 from metisfl.api.analyses import AnalysesDocument, AnalysisResult
-from metisfl.display.formatting import number
+from metisfl.text import number
 from metisfl.wire.model_files import Model, chosen_model, read_model
 from metisfl_driver.local.results.metrics import metrics_by_round
 from metisfl_driver.local.results.record import RunRecord

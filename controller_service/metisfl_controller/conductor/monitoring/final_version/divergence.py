@@ -11,7 +11,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from metisfl.display.formatting import number
+from metisfl.text import number
 from metisfl_controller.rounds.values.evaluation import Mean
 
 GROWTH = 2

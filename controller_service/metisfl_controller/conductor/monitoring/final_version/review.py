@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from metisfl.api.warnings import WarningReason
-from metisfl.display.formatting import number
+from metisfl.text import number
 from metisfl_controller.conductor.monitoring.final_version.divergence import (
     TrainingLoss,
     divergence,

@@ -10,9 +10,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason
-from metisfl.display.formatting import number
 from metisfl.local_baseline import Criterion
 from metisfl.spec.termination import Goal, MetricSource
+from metisfl.text import number
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
 from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
 from metisfl_controller.rounds.values.votes import Lead

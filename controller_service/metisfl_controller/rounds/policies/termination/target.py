@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason
-from metisfl.display.formatting import number
 from metisfl.spec.termination import MetricSource
+from metisfl.text import number
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
 from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
 
