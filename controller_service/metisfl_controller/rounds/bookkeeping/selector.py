@@ -27,6 +27,8 @@ class Selector:
     def __init__(self, policy: Selection, history: Mapping[str, History] | None = None) -> None:
         self.policy = policy
         self._warned_metric: str | None = None
+        self._lacks_evaluations = bool(history)
+        """The history has only the metrics of training, so the others are unknown until a learner evaluates again."""
         self._known = {
             learner: Candidate(learner, 0, past.last_round, past.rounds, past.metrics, past.seconds)
             for learner, past in (history or {}).items()
@@ -56,7 +58,7 @@ class Selector:
         The description is returned only once.
         """
         metric = self.policy.metric
-        if metric is None or metric == self._warned_metric:
+        if metric is None or metric == self._warned_metric or self._lacks_evaluations:
             return ""
         if any(metric in candidate.metrics for candidate in self._known.values()):
             return ""
@@ -86,6 +88,7 @@ class Selector:
                 metrics = {**candidate.metrics, **report.metrics}
                 self._known[task.learner] = replace(candidate, metrics=metrics, seconds=report.seconds)
             case m.Evaluated(learner, _, report) if report.metrics:
+                self._lacks_evaluations = False
                 candidate = self._candidate(learner)
                 self._known[learner] = replace(candidate, metrics={**candidate.metrics, **report.metrics})
             case _:

@@ -11,13 +11,14 @@ import pytest
 from metisfl.faults import Fault
 from metisfl.spec import parse_federation
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.bookkeeping.selector import History
+from metisfl_controller.rounds.bookkeeping.selector import History, Selector
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.selection.per_group import PerGroup
 from metisfl_controller.rounds.policies.selection.power_of_choice import PowerOfChoice
 from metisfl_controller.rounds.policies.selection.random import Random
 from metisfl_controller.rounds.policies.selection.round_robin import RoundRobin
+from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 Scripts = Callable[..., Any]
@@ -181,6 +182,13 @@ def test_a_policy_with_an_unreported_metric_stops_the_run(script: Scripts) -> No
     f.uploads("a-0")
     assert f.committed(1) == ["Failed: SelectionFailed at 1"]
     assert f.end.message.startswith("SelectionMetricMissing: selection uses metric 'perplexity'")
+
+
+def test_after_a_restart_a_metric_is_only_missed_once_a_learner_has_evaluated() -> None:
+    selector = Selector(PowerOfChoice(1, 1, "loss", 0), {"a-0": History(1, 1, {"train_loss": 0.3})})
+    assert selector.remark(["a-0"]) == ""
+    selector.observe(m.Evaluated("a-0", 1, EvaluationReport(10, {"accuracy": 0.5})))
+    assert "which no learner has reported" in selector.remark(["a-0"])
 
 
 def test_an_accepted_unreported_metric_causes_one_warning(script: Scripts) -> None:
