@@ -80,7 +80,10 @@ def test_a_regression_of_persons_with_shared_noise_reports_only_a_clipped_error(
 @pytest.mark.slow
 def test_a_model_with_far_too_few_events_is_kept_with_a_caveat(tmp_path: Path) -> None:
     form = "person: none\ncolumns:\n  age: 0 to 110\n  died: no, yes\n"
-    tight_limit = ("--set=privacy.differentialPrivacy.clipNorm=0.01", "--set=termination.maxRounds=40")
+    tight_limit = (
+        "--set=privacy.differentialPrivacy.clipNorm=0.01",
+        "--set=aggregation.serverOptimizer.learningRate=1",
+    )
     trained(tmp_path, patients(30_000, 0)[["age", "died"]], form, "died", *tight_limit)
     assert "scores are far too low" in run(tmp_path, "-m", "metisfl", "status", "out")
 
