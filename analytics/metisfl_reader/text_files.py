@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from itertools import chain
 from typing import BinaryIO, TextIO
 
+import chardet
+
 from metisfl_reader.cells import ReaderArguments
 from metisfl_reader.errors import TableError
 from metisfl_reader.options import PREFIX
@@ -19,7 +21,6 @@ MAX_CHARACTERS = 16_000_000
 _BLOCK_BYTES = 1 << 20
 _SAMPLE_BYTES = 8 << 20
 _ENDS_EARLY = ("unexpected end of data", "truncated data", "incomplete multibyte sequence")
-_PLAIN_TEXT = bytes(range(32, 127)) + b"\t\r\n"
 _WINDOWS = "cp1252"
 _ENCODINGS = ("ascii", "utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", _WINDOWS)
 """The encodings that are recognised. With Cyrillic, Japanese or Chinese ones among them, chardet misreads Western
@@ -37,10 +38,6 @@ def encoding_of(file: BinaryIO, request: ReaderArguments) -> str:
     blocks = chain([head], iter(lambda: file.read(_BLOCK_BYTES), b""))
     sample = next((block for block in blocks if not block.isascii()), head) + file.read(_SAMPLE_BYTES)
     file.seek(0)
-
-    if sample and not sample.translate(None, _PLAIN_TEXT):
-        return "ascii"
-    import chardet  # It takes a seventh of a second.
 
     detected = chardet.detect(sample, include_encodings=_ENCODINGS, max_bytes=len(sample) + 1, compat_names=False)
     found = detected["encoding"]
