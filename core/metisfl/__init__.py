@@ -31,7 +31,7 @@ __all__ = [
     "sweep",
 ]
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 
 if original_is_installed():
     raise ImportError(MIXED)

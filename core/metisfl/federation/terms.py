@@ -191,8 +191,8 @@ def table_refusal(table: TableSpec | None, has: Collection[int]) -> str | None:
     }
     if fields := [name for name in is_set if is_set[name]]:
         return (
-            f"spec.table has {listed(fields)}, which this learner's release cannot read: install a release of "
-            "metisfl-operator after 0.10.0 there, or create the study without that"
+            f"spec.table has {listed(fields)}, which this learner's release cannot read: install "
+            "metisfl-operator 0.11.0 or later there, or create the study without that"
         )
     return None
 

@@ -13,6 +13,7 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
+from metisfl import __version__
 from metisfl.api import FederationDocument, FederationState, LearnerDocument
 from metisfl.backoff import Backoff
 from metisfl_cli.main import main
@@ -365,10 +366,9 @@ def test_a_site_before_the_oldest_peer_is_refused_and_told_what_to_install(stage
     stage.start_study("one")
 
 
-def test_a_site_that_is_older_than_the_coordinator_is_named(stage, monkeypatch):
-    monkeypatch.setattr("metisfl_cli.trial.sites.__version__", "0.11.0")
+def test_a_site_that_is_older_than_the_coordinator_is_named(stage):
     describe_site(stage, {"metisfl-operator": "0.10.0"})
-    assert "it has release 0.10.0 of MetisFL, which is older than 0.11.0" in stage.start_study("one")
+    assert f"it has release 0.10.0 of MetisFL, which is older than {__version__}" in stage.start_study("one")
 
 
 def test_the_unit_runs_the_service_in_its_folder_without_root_privileges(stage):
