@@ -74,12 +74,18 @@ def check_best_version(record: Record) -> None:
     assert bool(best) == (record.best is not None) == record.plan.has("best"), f"the best version is {best}"
     if best:
         rows = record.query(
-            "SELECT version, value, examples FROM evaluations WHERE name IN ('score', 'accuracy') "
+            "SELECT version, value FROM evaluations WHERE name IN ('score', 'accuracy') "
             "AND source = 'Learners' AND conclusive ORDER BY version"
         )
         is_given = record.plan.has("initial_model")
-        scores = {version: value for version, value, _ in rows if version or is_given}
-        examples = {version: count for version, _, count in rows}
+        scores = {version: value for version, value in rows if version or is_given}
+        # The score's own examples do not show the absence of a learner at which it is undefined.
+        examples = dict(
+            record.query(
+                "SELECT version, max(examples) FROM evaluations WHERE source = 'Learners' AND conclusive "
+                "GROUP BY version ORDER BY version"
+            )
+        )
         if record.plan.row["selection"] == "All" and len(set(examples.values())) > 1:
             # Learners were absent. The best version must beat those with its examples since the last learner's arrival.
             first = min(max(examples, key=examples.get), best["version"])
