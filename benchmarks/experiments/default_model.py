@@ -7,8 +7,6 @@ The seed chooses the test rows, and is also that of the training.
 from __future__ import annotations
 
 import argparse
-import subprocess
-import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -17,11 +15,10 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import pandas as pd
-from click.testing import CliRunner
 
 import metisfl
+from benchmarks.experiments.projects import create_project, save_sites, train_project
 from benchmarks.experiments.public_tables import CLEAN, DIFFERENT, EXPORTS, WIDE, Problem, Source
-from metisfl_cli.commands.new import new
 
 _PROBABILITY = "probability of "
 _MASKS = "privacy.secureAggregation.type=Masks"
@@ -30,20 +27,9 @@ _MASKS = "privacy.secureAggregation.type=Masks"
 def federate(problem: Problem, seed: int, folder: Path, settings: Sequence[str], options: Sequence[str] = ()) -> Any:
     """Create the project with `options`, and run it with `settings` for `--set`. Returns the test rows' answers."""
     task = "classification" if problem.has_classes else "regression"
-    arguments = [str(folder / "project"), "--target", problem.target, "--task", task, *options]
-    for number, rows in enumerate(problem.files):
-        rows.to_csv(folder / f"site{number}.csv", index=False)
-        arguments += ["--data", str(folder / f"site{number}.csv")]
-    for name in problem.codes:
-        arguments += ["--category", name]
-    created = CliRunner().invoke(new, arguments, catch_exceptions=False)
-    if created.exit_code:
-        raise RuntimeError(created.output)
-
-    run = [sys.executable, "-m", "metisfl", "run", "project", "--output", "trained", "--set", f"training.seed={seed}"]
-    run += [f"--set={setting}" for setting in settings]
-    with (folder / "run.log").open("w") as log:
-        subprocess.run(run, cwd=folder, stdout=log, check=True)
+    columns = [f"--target={problem.target}", *(f"--category={name}" for name in problem.codes)]
+    create_project(folder, *save_sites(folder, problem.files), *columns, f"--task={task}", *options)
+    train_project(folder, f"training.seed={seed}", *settings)
 
     problem.test.drop(columns=problem.target).to_csv(folder / "test.csv", index=False)
     metisfl.predict(folder / "trained", folder / "test.csv", folder / "answers.csv")

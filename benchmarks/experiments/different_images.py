@@ -7,19 +7,16 @@ photographs among three sites, and is also that of the training.
 from __future__ import annotations
 
 import argparse
-import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from statistics import mean
 from tempfile import TemporaryDirectory
 
 import numpy as np
-from click.testing import CliRunner
 from PIL import Image
 
 import metisfl
-from metisfl_cli.commands.new import new
+from benchmarks.experiments.projects import create_project, train_project
 
 _SITES = 3
 _OWN_SHARE = 0.9
@@ -55,16 +52,9 @@ def accuracy(photographs: Path, division: str, seed: int, options: Sequence[str]
         together = division.endswith("one folder")
         sites = copy_divided(photographs / "train", folder / "train", division, seed, together=together)
         [test] = copy_divided(photographs / "test", folder / "test", division, seed, together=True)
-        data = [f"--data={site}" for site in sites]
-        created = CliRunner().invoke(new, [str(folder / "project"), *data, *options], catch_exceptions=False)
-        if created.exit_code:
-            raise RuntimeError(created.output)
-
-        run = [sys.executable, "-m", "metisfl", "run", "project", "--output", "trained"]
-        run += [f"--set={setting}" for setting in (f"training.seed={seed}", *settings)]
-        with (folder / "run.log").open("w") as log:
-            subprocess.run(run, cwd=folder, stdout=log, check=True)
-        return metisfl.evaluate(folder / "trained", test).metrics["accuracy"]
+        create_project(folder, *(f"--data={site}" for site in sites), *options)
+        trained = train_project(folder, f"training.seed={seed}", *settings)
+        return metisfl.evaluate(trained, test).metrics["accuracy"]
 
 
 def main() -> None:

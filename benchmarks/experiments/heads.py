@@ -23,15 +23,14 @@ import numpy as np
 import pandas as pd
 import torch
 import yaml
-from click.testing import CliRunner
 from safetensors.numpy import load
 from safetensors.torch import load_file
 from sklearn.linear_model import LogisticRegression
 from sklearn.model_selection import GridSearchCV
 from sklearn.preprocessing import normalize
 
+from benchmarks.experiments.projects import create_project
 from benchmarks.experiments.runs import print_head, print_row
-from metisfl_cli.commands.new import new
 from metisfl_learner import TrainingTask
 from metisfl_learner.user_code.worker import Worker
 from tests.support import in_process
@@ -60,9 +59,7 @@ class Examples(NamedTuple):
 def features_of(data: Path, network: Sequence[str]) -> Examples:
     """Create a project in the current folder, and return the features that its network gives the examples."""
     options = ["--data", str(data)] if data.is_dir() else ["--data", str(data), "--target", "label", "--text", "text"]
-    created = CliRunner().invoke(new, ["project", *options, "--pretrained", *network], catch_exceptions=False)
-    if created.exit_code:
-        raise RuntimeError(created.output)
+    create_project(Path(), *options, "--pretrained", *network)
     sys.modules.pop("network", None)
     sys.path.insert(0, str(Path("project").absolute()))
     code = runpy.run_path("project/learner.py")

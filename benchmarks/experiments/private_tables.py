@@ -26,13 +26,13 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import torch
-from click.testing import CliRunner
 from opacus import GradSampleModule
 from opacus.optimizers import DPOptimizer
 from sklearn.metrics import roc_auc_score
 from torch import Tensor, nn
 
 from benchmarks.experiments.default_model import federate, print_row
+from benchmarks.experiments.projects import create_project, save_sites
 from benchmarks.experiments.public_tables import DIFFERENT, Problem, Source
 from metisfl.differential_privacy.budget import Budget
 from metisfl.differential_privacy.shares import statistics_cost, statistics_noise
@@ -44,7 +44,6 @@ from metisfl.tables.preparation import Preparation
 from metisfl.tables.private_statistics import NoisyMeans, PrivateMeans, PrivateQuestion, TrainingPlan
 from metisfl.wire.layout import aligned_zeros
 from metisfl.wire.sums import Summands, signed_words
-from metisfl_cli.commands.new import new
 from metisfl_controller.aggregation.optimizers.schedule import rate_factor
 from metisfl_controller.aggregation.rule import RuleContext, Staged
 from metisfl_controller.aggregation.rules.mean import WeightedMean
@@ -77,13 +76,8 @@ class Study:
     def __init__(self, problem: Problem, epsilon: float, seed: int, folder: Path) -> None:
         self.problem, self.epsilon, self.folder = problem, epsilon, folder
         task = "classification" if problem.has_classes else "regression"
-        arguments = [str(folder / "project"), "--target", problem.target, "--task", task, *_options(epsilon)]
-        for number, rows in enumerate(problem.files):
-            rows.to_csv(folder / f"site{number}.csv", index=False)
-            arguments += ["--data", str(folder / f"site{number}.csv")]
-        created = CliRunner().invoke(new, arguments, catch_exceptions=False)
-        if created.exit_code:
-            raise RuntimeError(created.output)
+        sites = save_sites(folder, problem.files)
+        create_project(folder, *sites, "--target", problem.target, "--task", task, *_options(epsilon))
 
         federation = FederationFile.read(folder / "project/federation.yaml").checked()
         self.spec = spec = federation.spec

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import argparse
 import resource
-import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -25,6 +23,7 @@ from sklearn.metrics import roc_auc_score
 from sklearn.model_selection import train_test_split
 
 import metisfl
+from benchmarks.experiments.projects import create_project, save_sites, train_project
 from metisfl_cli.projects.texts import DEFAULT_ENCODER
 from metisfl_learner.tables import read_inputs
 
@@ -48,17 +47,8 @@ def sites_of(rows: pd.DataFrame, seed: int) -> list[pd.DataFrame]:
 
 def federate(sites: Sequence[pd.DataFrame], folder: Path, options: Sequence[str], settings: Sequence[str]) -> Path:
     """Create a project with `options`, run it with `settings` for `--set`, and return the folder of the run."""
-    new = ["new", "project", "--target", "label", "--text", "text", *options]
-    for number, rows in enumerate(sites):
-        rows.to_csv(folder / f"site{number}.csv", index=False)
-        new += ["--data", f"site{number}.csv"]
-    run = ["run", "project", "--output", "trained", *(f"--set={setting}" for setting in settings)]
-    for command in (new, run):
-        done = subprocess.run([sys.executable, "-m", "metisfl", *command], cwd=folder, capture_output=True, text=True)
-        if done.returncode:
-            raise RuntimeError(done.stdout + done.stderr)
-        print(done.stdout, done.stderr, file=sys.stderr, flush=True)
-    return folder / "trained"
+    create_project(folder, *save_sites(folder, sites), "--target", "label", "--text", "text", *options)
+    return train_project(folder, *settings)
 
 
 def embeddings(texts: Sequence[str]) -> Any:
