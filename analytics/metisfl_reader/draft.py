@@ -690,7 +690,8 @@ class _Column:
             return self.counts
         if with_several_spellings:
             example = next(iter(with_several_spellings.values()))
-            self._note("has words that differ only in case", f"{', '.join(map(shown, example))} are read as one value")
+            detail = f"{', '.join(map(shown, example))} are read as one value"
+            self._note("has words that differ only in case or spacing", detail)
 
         merged: Counter[str] = Counter()
         for texts in spellings.values():

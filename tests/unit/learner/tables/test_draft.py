@@ -62,6 +62,7 @@ def test_the_draft_uses_the_options_of_the_site(tmp_path):
         ("genotype", ["AA", "Aa", "aa"] * 10, ["AA", "Aa", "aa"], "as different values"),
         ("genotype", ["AABB", "aabb"] * 15, ["AABB", "aabb"], "as different values"),
         ("smoker", ["No", "no", "YES"] * 10, ["No", "YES"], "read as one value"),
+        ("ward", ["day care", "day  care", "surgery"] * 10, ["day care", "surgery"], "only in case or spacing"),
         ("stage", ["1", "2", "3a"] * 10, ["1", "2", "3a"], "not all are numbers: row 4 has '3a'"),
         ("dose", ["1.5", "2.5"] * 14 + ["<0.1", "1.5"], None, "in row 30, '<0.1' is not a number"),
         ("age", [*range(40, 69), "unknown"], None, "table.missing.age=unknown"),
