@@ -134,7 +134,7 @@ def assemble_conductor(
         work=lambda version: committed.weights.work(version),
         progress=connections.progress,
     )
-    steps_check: StepsCheck = StepsCheck(machine, committed, events.put, background, log)
+    steps_check: StepsCheck = StepsCheck(machine, committed, events.put, background, monitor.warn)
     long_work = LongWork(machine, connections, metrics)
 
     def falling_rate(parameters: int) -> float:

@@ -221,6 +221,8 @@ async def test_a_run_of_0_10_before_its_first_step_keeps_its_sites_and_stores_it
     learners = {"a": watched(rounds), "b": site_b}
     async with controller(tmp_path, endless("ab", 2)) as addresses, running(addresses, tmp_path, learners):
         await further_rounds(addresses, 2)
+        warnings = (await get(addresses, "federation")).json()["warnings"]
+    assert any("train locally instead" in each["message"] for each in warnings) != takes_steps
     assert set(rounds.values()) == await steps_without_site_b(tmp_path) == {takes_steps}
 
 

@@ -13,6 +13,7 @@ import yaml
 from sklearn.metrics import roc_auc_score
 
 import metisfl
+from metisfl.api.documents import WarningDocument
 from metisfl_driver.local.results.methods import methods_text
 from metisfl_driver.local.results.record import read_record
 from tests.support import commands
@@ -83,9 +84,17 @@ def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_
     changed["spec"]["training"]["gradientSteps"] = {"localRounds": 1}
     changed["spec"]["table"]["columns"].append({"name": "stage", "type": "Category", "values": ["I", "II"]})
     changed["spec"]["table"]["subgroups"].append("stage")
-    methods = methods_text(record.model_copy(update={"federation_yaml": yaml.safe_dump(changed)}))
+    record = record.model_copy(update={"federation_yaml": yaml.safe_dump(changed)})
+    methods = methods_text(record)
     assert "rounds 2 to 2 was one step of the optimiser SOAP" in methods
     assert "Subgroups by stage were planned" in methods
+
+    # A study of 0.10.0 stays without steps if one of its sites could not take them.
+    message = "the learners train locally instead of taking training.gradientSteps, which can give a worse model"
+    warning = WarningDocument(reason="SettingIgnored", learner="", message=message, rounds=1, last_round=2)
+    methods = methods_text(record.model_copy(update={"warnings": [warning]}))
+    assert "The sites trained locally" in methods
+    assert "gradients" not in methods
 
 
 def test_each_site_is_left_out_in_turn_and_compare_gives_the_same_table(command, tmp_path):

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason
-from metisfl.logs import ContextLogger
-from metisfl.spec.gradient_steps import steps_refusal
+from metisfl.api.warnings import WarningReason
+from metisfl.spec.gradient_steps import LOCAL_TRAINING_KEPT, steps_refusal
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
@@ -24,7 +24,7 @@ class StepsCheck:
     committed: CommittedState
     handle: Callable[[m.Event], None]
     background: Background
-    log: ContextLogger
+    warn: Callable[[m.Warn], None]
 
     def refusal(self, learner: str, remedy: str) -> str | None:
         """Return why a learner that cannot take steps is refused, or None if the run takes none.
@@ -37,7 +37,8 @@ class StepsCheck:
 
         is_earlier_member = self.committed.store.method is Method.UNDECIDED and learner in self.committed.members.known
         if is_earlier_member and self.machine.begun_rounds <= steps.local_rounds:
-            self.log.warning("all rounds train locally, as in release 0.10.0: %s cannot take gradient steps", learner)
+            why = f"which can give a worse model if the sites differ; {learner} cannot take them"
+            self.warn(m.Warn(WarningReason.SETTING_IGNORED, f"{LOCAL_TRAINING_KEPT}, {why}"))
             self.handle(m.LocalTrainingKept())
             self.background.start(self.committed.in_store(self.committed.store.keep_local_training))
             return None

@@ -10,7 +10,7 @@ from metisfl.display.formatting import shape
 from metisfl.display.held_out import held_out_text
 from metisfl.display.training import local_training
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
-from metisfl.spec.gradient_steps import steps_of
+from metisfl.spec.gradient_steps import LOCAL_TRAINING_KEPT, steps_of
 from metisfl.text import listed, plural
 from metisfl_driver.local.results.record import RunRecord
 
@@ -32,7 +32,8 @@ def _training(record: RunRecord) -> Iterator[str]:
         return
     rounds = plural(document.committed_rounds, "round")
     yield f"The model was trained with {release} for {rounds} ({shape(record.federation, record.simulated_clients)})."
-    steps = steps_of(spec)
+    kept_local = any(warning.message.startswith(LOCAL_TRAINING_KEPT) for warning in record.warnings)
+    steps = None if kept_local else steps_of(spec)
     if steps is None or steps.local_rounds:
         yield f"The sites trained locally ({local_training(spec)})."
     if steps and document.committed_rounds > steps.local_rounds:
