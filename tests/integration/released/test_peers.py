@@ -225,7 +225,7 @@ def test_an_earlier_site_is_refused_if_it_cannot_read_the_table(oldest: Release,
     with coordinator.coordinating("federation.yaml", "out", "site"):
         refused = site.run(*JOIN_SITE, "--state-dir=site")
     assert refused.returncode == REFUSED, refused.stderr
-    assert re.search("missingIndicators.* detectionLimits, .* install a release", refused.stderr), refused.stderr
+    assert re.search(r"missingIndicators.* detectionLimits, .* 0\.11\.0 or later", refused.stderr), refused.stderr
 
 
 @pytest.mark.parametrize("too_old", ["learner", "controller"])
