@@ -12,6 +12,7 @@ from packaging.version import InvalidVersion, Version
 
 from metisfl import __version__
 from metisfl.extensions.loading import ExtensionError
+from metisfl.federation.terms import TABLE_RELEASE, table_refusal
 from metisfl.schemes import Scheme
 from metisfl.sites.floors import SiteLimits
 from metisfl.sites.study_terms import StudyTerms
@@ -139,14 +140,18 @@ def verdict(terms: StudyTerms, code: OfferedCode, description: Description, *, g
         result.doubts.append("its description has no columns to compare with spec.table")
     result.refusals += _software_gaps(terms, code, description)
     release = description.spec.release(terms.environment)
-    if _is_older_than_ours(release):
+    # The site's service reads the table too, and is upgraded after its environments.
+    has_earlier_reader = any(_is_older(each, TABLE_RELEASE) for each in (release, description.spec.release(None)))
+    if has_earlier_reader and (refusal := table_refusal(terms.table, has=())):
+        result.refusals.append(refusal)
+    elif _is_older(release, __version__):
         result.doubts.append(f"it has release {release} of MetisFL, which is older than {__version__}")
     return result
 
 
-def _is_older_than_ours(release: str) -> bool:
+def _is_older(release: str, other: str) -> bool:
     try:
-        return Version(release) < Version(__version__)
+        return Version(release) < Version(other)
     except InvalidVersion:
         return False
 

@@ -25,6 +25,9 @@ from metisfl.wire.compression import Compression
 from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import Transport
 
+TABLE_RELEASE = "0.11.0"
+"""The first release that announces LaboratoryValues, and that reads every field which `table_refusal` names."""
+
 
 def common_terms(spec: FederationSpec) -> pb.JoinResponse:
     """Return the part of the response to a Join that is the same for all learners of a federation without a model."""
@@ -188,11 +191,14 @@ def table_refusal(table: TableSpec | None, has: Collection[int]) -> str | None:
         "missingIndicators": table.missing_indicators is not None,
         "missingIndicator": any(column.missing_indicator is not None for column in table.columns),
         "detectionLimits": any(column.detection_limits is not None for column in table.columns),
+        "time.month": table.time is not None and table.time.month is not None,
+        "text.frozenEncoder": table.text is not None and table.text.frozen_encoder is not None,
+        "subgroups": table.subgroups is not None,
     }
     if fields := [name for name in is_set if is_set[name]]:
         return (
             f"spec.table has {listed(fields)}, which this learner's release cannot read: install "
-            "metisfl-operator 0.11.0 or later there, or create the study without that"
+            f"metisfl-operator {TABLE_RELEASE} or later there, or create the study without that"
         )
     return None
 

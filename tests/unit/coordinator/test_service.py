@@ -371,6 +371,28 @@ def test_a_site_that_is_older_than_the_coordinator_is_named(stage):
     assert f"it has release 0.10.0 of MetisFL, which is older than {__version__}" in stage.start_study("one")
 
 
+@pytest.mark.parametrize(
+    ("name", "column", "fields"),
+    [
+        ("missingIndicators", {}, {"missingIndicators": True}),
+        ("detectionLimits", {"detectionLimits": True}, {}),
+        ("time.month", {}, {"time": {"column": "x", "month": "month", "heldOutFrom": "2020-01-01"}}),
+        ("text.frozenEncoder", {"type": "Text"}, {"text": {"encoding": "Raw", "frozenEncoder": True}}),
+        ("subgroups", {"type": "Category", "values": ["F", "M"]}, {"subgroups": ["x"]}),
+    ],
+)
+def test_a_site_whose_release_cannot_read_the_table_is_refused(stage, name, column, fields):
+    table = {"columns": [{"name": "x"} | column, {"name": "month"}, {"name": "y"}], "target": "y"} | fields
+    refusal = f"spec.table has {name}, which this learner's release cannot read: install metisfl-operator 0.11.0"
+    learner = {"entrypoint": "learner:Mean", "dataset": "values", "environment": "gpu"}
+    for of_service, of_environment in [("0.10.0", "0.10.0"), ("0.10.0", "0.11.0"), ("0.11.0", "0.11.0")]:
+        describe_site(stage, {"metisfl-operator": of_service, "gpu/metisfl-operator": of_environment})
+        is_refused = of_service == "0.10.0"
+        options = () if is_refused else ("--force",)  # The empty policy allows neither texts nor a split by time.
+        output = stage.start_study("one", *options, status=int(is_refused), table=table, learner=learner)
+        assert (refusal in output) == is_refused
+
+
 def test_the_unit_runs_the_service_in_its_folder_without_root_privileges(stage):
     unit = stage.coordinator("unit")
     assert f"User={stage.folder.root.owner()}\nWorkingDirectory={stage.folder.root}\n" in unit
