@@ -175,7 +175,8 @@ class _Sweep:
         if not self._quiet:
             say(f"{plural(len(self._runs), 'run')} in {self._root}, {len(pending)} to do")
         if outdated:
-            say(f"code, data or settings have changed, so {OUTDATED}/ gets {plural(outdated, 'earlier run')}")
+            earlier = plural(outdated, "earlier run")
+            say(f"code, data, settings or the release of MetisFL have changed, so {OUTDATED}/ gets {earlier}")
         for obstacle in dict.fromkeys(run.obstacle for run in pending if run.obstacle):
             say(f"{obstacle}, so these runs use `metisfl run` on this machine")
         budgets = [run.definition.federation.spec.differential_privacy for run in self._runs]
