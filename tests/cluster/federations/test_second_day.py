@@ -54,6 +54,7 @@ def test_a_job_continues_from_a_restored_federation_whose_logs_were_kept(tiny: A
         .replace("localhost/metisfl-operator:dev", images["operator"])
         .replace('{entrypoint: "metisfl_learner.examples.digits:DigitsLearner"}', TINY)
         .replace("replicas: 2", "replicas: 1")
+        .replace("{metric: loss, goal: Minimise}", "{metric: w, goal: Maximise}")
         .replace(
             "  retrain.py: |",
             f"    ---\n    {{kind: ConfigMap, metadata: {{name: code}}, data: {{tiny.py: {code}}}}}\n  retrain.py: |",
