@@ -37,6 +37,11 @@ def alternatives(names: Sequence[str]) -> str:
     return f"{', '.join(names[:-1])} or {names[-1]}"
 
 
+def with_reason(reason: str | None, message: str | None) -> str:
+    """Return "reason: message", or the one that is set. The message of a fault already begins with its reason."""
+    return ": ".join(filter(None, [reason, message and message.removeprefix(f"{reason}: ")]))
+
+
 def site_names(learners: Collection[str]) -> dict[str, str]:
     """Return the name that results show for each learner: `north` for `north-0`, if its group has no other one."""
     groups = {learner: learner.rpartition("-")[0] for learner in learners}

@@ -11,7 +11,7 @@ from metisfl.api import FederationDocument, LearnerDocument
 from metisfl.display.work import work_text
 from metisfl.exits import POLICY_REFUSAL, UNUSABLE_DATA
 from metisfl.faults import next_step
-from metisfl.text import shortened
+from metisfl.text import shortened, with_reason
 from metisfl_driver.cluster import operator_state
 from metisfl_driver.cluster.formatting import condition, details, holds, other_manager, since, state_loss
 
@@ -207,7 +207,7 @@ def _problems(found: ClusterFindings) -> list[str]:
     lines: list[str] = []
     for problem in _conditions_with_problems(found):
         if not any(line.endswith(f" {problem['message']}") for line in lines):
-            lines.append(f"{problem['reason']}: {problem['message']}")
+            lines.append(with_reason(problem["reason"], problem["message"]))
     return lines
 
 
@@ -249,7 +249,7 @@ def _advice_keys(problem: Json) -> list[str]:
 def _condition_lines(federation: Json) -> list[str]:
     """Return a line for each condition except Warnings, which `details` shows."""
     lines = [
-        f"  {entry['type']:<20} {entry['status']:<6} {entry['reason']}: {entry['message']}"
+        f"  {entry['type']:<20} {entry['status']:<6} {with_reason(entry['reason'], entry['message'])}"
         for entry in federation.get("status", {}).get("conditions", [])
         if entry["type"] != "Warnings"
     ]
@@ -330,8 +330,6 @@ def _event_lines(events: Sequence[Json], now: datetime) -> list[str]:
         subject = event.get("involvedObject", {})
         ago = since(event.get("lastTimestamp") or event.get("eventTime"), now)
         count = f" ({event['count']} times)" if event.get("count", 1) > 1 else ""
-        message = " ".join(event.get("message", "").split())
-        lines.append(
-            f"  {ago} ago, {subject.get('kind')} {subject.get('name')}: {event.get('reason')}: {message}{count}"
-        )
+        message = with_reason(event.get("reason"), " ".join(event.get("message", "").split()))
+        lines.append(f"  {ago} ago, {subject.get('kind')} {subject.get('name')}: {message}{count}")
     return lines

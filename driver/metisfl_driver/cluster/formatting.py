@@ -15,6 +15,7 @@ from metisfl.federation.groups import group_name
 from metisfl.spec.federation import MANAGER
 from metisfl.spec.kinds import kind_of
 from metisfl.spec.status import RowsStatus
+from metisfl.text import with_reason
 from metisfl_driver.display.columns import in_columns
 
 Json = Mapping[str, Any]
@@ -88,7 +89,7 @@ def main_condition(federation: Json) -> str:
         current = condition(federation, kind)
         if current.get("status") == notable_status:
             label = kind if notable_status == "True" else f"{kind} is False"
-            return ": ".join(filter(None, [label, current.get("reason"), current.get("message")]))
+            return with_reason(label, with_reason(current.get("reason"), current.get("message")))
     if federation.get("status", {}).get("conditions"):
         return "starting"
     if manager := other_manager(federation):
@@ -212,7 +213,7 @@ def _headline(federation: Json) -> str:
     if headline != "starting":
         return headline
     progressing = condition(federation, "Progressing")
-    return ": ".join(filter(None, [progressing.get("reason"), progressing.get("message")])) or headline
+    return with_reason(progressing.get("reason"), progressing.get("message")) or headline
 
 
 def _value_with_error(metric: Json) -> str:

@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from uuid import uuid4
 
+from metisfl.text import with_reason
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.pod_runtime import Runtime
 from metisfl_operator.resources import pod as pods
@@ -103,7 +104,7 @@ def why_not_ready(pod: Json) -> str:
     status = pod.get("status", {})
     for container in status.get("containerStatuses", []):
         for state in container.get("state", {}).values():
-            if explanation := ": ".join(filter(None, (state.get("reason"), state.get("message")))):
+            if explanation := with_reason(state.get("reason"), state.get("message")):
                 return explanation
     for condition in status.get("conditions", []):
         if condition.get("status") == "False" and condition.get("message"):

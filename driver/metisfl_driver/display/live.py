@@ -20,7 +20,7 @@ from metisfl.display.rows import partial_coverage
 from metisfl.display.training import training_line
 from metisfl.display.work import first_advice, timing
 from metisfl.spec import Federation
-from metisfl.text import number, plural
+from metisfl.text import number, plural, with_reason
 from metisfl_driver.display.interface import Snapshot
 from metisfl_driver.display.trends import sparkline, trends
 
@@ -159,7 +159,7 @@ def _rounds_bar(snapshot: Snapshot, federation: Federation, width: int) -> Rende
         cells.append(Text(times, style="dim", no_wrap=True))
     bar.add_row(*cells)
 
-    lines_below.append(": ".join(filter(None, [document.reason, document.message])))
+    lines_below.append(with_reason(document.reason, document.message))
     if document.compiling:
         lines_below.append(compiling(document.compiling))
     return Group(bar, *(Text(text, style="dim") for text in lines_below if text))

@@ -16,7 +16,7 @@ from metisfl.display.rows import partial_coverage
 from metisfl.display.training import training_line
 from metisfl.display.work import first_advice, work_summary
 from metisfl.spec import Federation
-from metisfl.text import number, plural
+from metisfl.text import number, plural, with_reason
 from metisfl_driver.display.interface import Snapshot
 
 _TRAINING = "training"
@@ -253,7 +253,7 @@ def _state_line(document: FederationDocument) -> str:
             text = "delivering the model"
         case _:
             text = document.state.value
-    explanation = ": ".join(filter(None, [document.reason, document.message]))
+    explanation = with_reason(document.reason, document.message)
     return f"{text} ({explanation})" if explanation else text
 
 

@@ -9,6 +9,7 @@ from metisfl.api import FederationState
 from metisfl.api.reasons import RunReason
 from metisfl.spec import KIND
 from metisfl.spec.status import Condition, ConditionStatus, ConditionType, FederationStatus
+from metisfl.text import with_reason
 from metisfl_operator.reconcile.ending import OUTCOMES, Ending, without_ending
 from metisfl_operator.reconcile.observe import Observed, read_status
 from metisfl_operator.reconcile.problem import Problem
@@ -79,7 +80,7 @@ def _group_problem(name: str, status: FederationStatus) -> Problem | None:
     conditions = {condition.type: condition for condition in status.conditions}
     failed = conditions.get(ConditionType.FAILED)
     if failed and failed.status == ConditionStatus.TRUE and failed.reason != RunReason.PARENT_ENDED:
-        return Problem(Reason.GROUP_FAILED, f"Federation {name}", f"{failed.reason}: {failed.message}")
+        return Problem(Reason.GROUP_FAILED, f"Federation {name}", with_reason(failed.reason, failed.message))
     for condition in filter(None, map(conditions.get, _INFORMATIVE_CONDITIONS)):
         if condition.status == ConditionStatus.FALSE and condition.reason in _PROBLEMS:
             return Problem(Reason(condition.reason), f"Federation {name}", condition.message)

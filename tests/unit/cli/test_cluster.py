@@ -566,9 +566,10 @@ def test_watch_does_not_wait_for_ever_for_a_silent_cluster() -> None:
     assert PATIENCE_SECONDS < now[0] < PATIENCE_SECONDS + 5
 
 
-def test_watch_prints_lines_where_there_is_no_terminal(server: ApiServer, metisfl: Metisfl) -> None:
+@pytest.mark.parametrize("prefix", ["", "QuorumNotReached: "], ids=["plain", "named like a fault"])
+def test_watch_prints_lines_where_there_is_no_terminal(server: ApiServer, metisfl: Metisfl, prefix: str) -> None:
     server.answers = {
-        OBJECT: answer(federation(SERVING, ("Failed", "True", "QuorumNotReached", "b-0 was missing"))),
+        OBJECT: answer(federation(SERVING, ("Failed", "True", "QuorumNotReached", f"{prefix}b-0 was missing"))),
         f"{PROXY}/federation": answer(document(current_round=3).model_dump(mode="json", by_alias=True)),
         f"{PROXY}/rounds?after=0&limit={PAGE}": answer([]),
     }

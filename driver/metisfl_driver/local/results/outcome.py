@@ -23,7 +23,7 @@ from metisfl.faults import next_step
 from metisfl.spec import SpecError
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
-from metisfl.text import listed, number, plural
+from metisfl.text import listed, number, plural, with_reason
 from metisfl.wire.model_files import NAMED_FOLDER, PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -229,8 +229,7 @@ def _ending_line(outcome: Outcome) -> str:
         line += f" after {plural(outcome.rounds, unit)}"
     seconds = outcome.seconds if outcome.training_seconds is None else outcome.training_seconds
     line += f" in {duration(timedelta(seconds=seconds))}"
-    message = outcome.message.removeprefix(f"{outcome.reason}: ")  # The message of a fault begins with its name.
-    if explanation := ": ".join(filter(None, [outcome.reason, message])):
+    if explanation := with_reason(outcome.reason, outcome.message):
         line += f" ({explanation})"
     return line
 
