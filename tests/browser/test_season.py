@@ -113,10 +113,10 @@ def run_season(study):  # noqa: F811
     ):
         run = study.run(sites, *options, code=text, termination={"maxRounds": rounds}, **spec)
         # The others would not wait for a site that has never joined.
-        joined = [study.join(site, code=text) for site in sites if site not in FIRST_SITES]
+        joined = [study.join(site, "--allow-metric-details", code=text) for site in sites if site not in FIRST_SITES]
         if joined:
             study.until(lambda: any(learner["connected"] for learner in study.document()["learners"]))
-        joined += [study.join(site, code=text) for site in FIRST_SITES]
+        joined += [study.join(site, "--allow-metric-details", code=text) for site in FIRST_SITES]
         assert [process.wait(400) for process in (run, *joined)] == [0] * (1 + len(sites)), study.log()
 
 
@@ -189,7 +189,9 @@ def test_everything_describes_the_result(study, browser):  # noqa: F811
     assert list(sites) == [f"{site}-0" for site in STAYING]
     for site in STAYING:
         own, _ = scores(model, scale, [held_out[site]])
-        assert {name: float(sites[f"{site}-0"][name]) for name in own} == pytest.approx(own, abs=2e-3)
+        # Without an interval, a site's value has two digits.
+        shown = {name: float(sites[f"{site}-0"][name].removeprefix("≈")) for name in own}
+        assert shown == pytest.approx(own, abs=5e-3 + 2e-3)
     learners = table_in(browser, "[aria-label=Learners]")
     assert {name: int(row["rounds in the result"]) for name, row in learners.items()} == rounds
     assert {name[:-2]: int(row["training examples"]) for name, row in learners.items()} == ROWS

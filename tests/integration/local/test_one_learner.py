@@ -55,7 +55,7 @@ class Torch(TorchLearner):
 class Sklearn(SklearnLearner):
     def __init__(self, context: LearnerContext) -> None:
         x, y = wine()
-        super().__init__(context, LogisticRegression(), (x, y), (-x, y), classes=range(3))
+        super().__init__(context, LogisticRegression(), (x, y), (x / 2, y), classes=range(3))
 
 
 def test_pytorch(tmp_path: Path) -> None:
