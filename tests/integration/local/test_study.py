@@ -131,6 +131,7 @@ def test_the_study_behind_a_masked_aggregator(folder):
     def change(spec):
         spec["learnerGroups"] = [spec["learnerGroups"][0] | {"aggregator": {"learners": 3}}]
         spec["analyses"] = [entry for entry in spec["analyses"] if entry["type"] in ("Glm", "Cox")]
+        spec["accept"] = ["RowsRepeated"]
 
     edit(folder, change)
     for copy in "bc":
