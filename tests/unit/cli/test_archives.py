@@ -134,7 +134,7 @@ def test_one_that_arrives_damaged_does_not_replace_the_last(
                 "object": federation(Suspended=("True", "Suspended", "spec.suspend is true")),
                 "proxy": status(503, "no endpoints available"),
             },
-            "is not running (Suspended: Suspended: spec.suspend is true), so it cannot export an archive; its data is "
+            "is not running (Suspended: spec.suspend is true), so it cannot export an archive; its data is "
             "on the Federation's volume claim, by default digits-controller",
         ),
         (

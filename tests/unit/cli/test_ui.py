@@ -69,7 +69,7 @@ def test_the_controllers_events_arrive_with_what_can_be_done_here(server: ApiSer
 def test_without_a_controller_the_page_says_why(server: ApiServer, client: httpx.Client) -> None:
     server.answers[OBJECT] = answer(federation(SUSPENDED, suspend=True))
     (first,) = changes(client, 1)
-    assert first["absent"] == "Suspended: Suspended: spec.suspend is true"
+    assert first["absent"] == "Suspended: spec.suspend is true"
     assert first["actions"] == ["resume"]
     assert first["settings"]["name"] == "digits"
     server.answers[OBJECT] = answer(federation(ENDED))
