@@ -29,7 +29,7 @@ if fault == "frozen":
 size = int(script.context().parameters.get("batch", 0)) or None
 evaluate = lambda: {"first": model["mean"][0]}  # noqa: E731
 options = {"batch_size": size, **({"version": "final"} if fault == "final" else {})}
-for epoch in script.rounds(model, examples=10 * site, test_examples=5, evaluate=evaluate, alone=3, **options):
+for epoch in script.rounds(model, examples=10 * site, test_examples=20, evaluate=evaluate, alone=3, **options):
     model["mean"] += site
     epoch.report({"index": epoch}, steps=-(-10 * site // (size or 10)))
     if epoch.number == 2:
