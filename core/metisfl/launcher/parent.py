@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import platform
 import signal
 import socket
 import subprocess
@@ -99,7 +100,7 @@ class Launcher:
         The server fails if an import raises, starts a thread, or needs a module in the `user_folders`. Children are
         then started separately, and `on_failure` gets the reason.
         """
-        if sys.platform != "linux":
+        if platform.system() != "Linux":
             return
         folders = [str(folder.absolute()) for folder in user_folders]
         command = python_module("metisfl.launcher.fork_server", json.dumps([modules, folders]))
