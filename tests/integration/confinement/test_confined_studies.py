@@ -242,14 +242,15 @@ class Mean(LightningLearner):
 def test_the_adapters_without_a_template_train(consortium, package):
     if find_spec(package) is None:
         pytest.skip(f"{package} is not installed")
-    group, entrypoint = consortium(SITES[:1]), "learner:Mean"
+    group, learner = consortium(SITES[:1]), {"entrypoint": "learner:Mean", "dataset": "values"}
     (group.project / "learner.py").write_text(LIGHTNING)
     if package == "flwr":
-        entrypoint = "flower_learner:DigitsLearner"
+        settings = {"batch-size": "32", "local-epochs": "1", "lr": "0.05"}
+        learner |= {"entrypoint": "flower_learner:DigitsLearner", "parameters": settings}
         for file in (unprivileged.ROOT / "examples" / "frameworks").glob("flower_*.py"):
             shutil.copy(file, group.project)
     group.serve("site-a")
-    group.finish(group.started(learner={"entrypoint": entrypoint, "dataset": "values"}))
+    group.finish(group.started(learner=learner))
 
 
 @pytest.mark.slow
