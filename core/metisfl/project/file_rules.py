@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from metisfl.encryption.keys import contains_key
 from metisfl.project import RUN_MARKER, RUNS_FOLDER
 from metisfl.project.records import looks_like_records
+from metisfl.project.remembering import remembered
 from metisfl.sites import SITE_KEY, ledger
 from metisfl.user_code.credentials import has_credentials, is_name_of_key, may_have_secret
 
@@ -156,10 +157,15 @@ def has_name_of_key(path: Path, root: Path) -> bool:
 
 def has_key(path: Path) -> bool:
     """Return whether the beginning of a file contains a private key, a password or a model key."""
-    content = first_bytes(path)
-    return has_credentials(content, is_code=path.suffix.lower() == ".py") or contains_key(content)
+    return _content_has_key(path.name, first_bytes(path))
 
 
+@remembered
+def _content_has_key(name: str, content: bytes) -> bool:
+    return has_credentials(content, is_code=name.lower().endswith(".py")) or contains_key(content)
+
+
+@remembered
 def has_secret(name: str, content: bytes) -> bool:
     """Return whether a file is better not stored. This finds more than `has_key`, and is wrong more often."""
     return may_have_secret(content, is_code=name.endswith(".py")) or contains_key(content)

@@ -24,6 +24,7 @@ from typing import Any
 import yaml
 
 from metisfl.host.files import TextError, decoded
+from metisfl.project.remembering import remembered
 
 MIN_RECORDS = 5
 _MIN_IN_CODE = 20
@@ -47,6 +48,7 @@ _SQL_ROWS = re.compile(r"\bINSERT\b[^;]{0,2000}?\bVALUES\s*\(\s*(NULL|N?['\"]|[-
 _PARSE_ERRORS = (ValueError, TypeError, SyntaxError, RecursionError, MemoryError, yaml.YAMLError, configparser.Error)
 
 
+@remembered
 def looks_like_records(name: str, content: bytes) -> bool:
     """Whether a file is mostly a table. For Python code, the rule applies to each long constant in it."""
     try:

@@ -222,7 +222,9 @@ class _Sweep:
             folder = RunFolder(self._root.absolute() / run.name)
             if not folder.has_model():
                 shutil.rmtree(folder.root, ignore_errors=True)  # It has nothing to resume.
-            jobs[run.name] = Train(run, folder, self._population, dict(os.environ), self._studies[run.name], workers)
+            study = self._studies[run.name]
+            _ = study.kept, study.unlisted  # The job gets these with the study. It would check all files again.
+            jobs[run.name] = Train(run, folder, self._population, dict(os.environ), study, workers)
 
         for name, problem in train_all(processes, list(jobs.values()), at_once, self._console, quiet=self._quiet):
             watched = jobs[name].study.watched.items()
