@@ -21,7 +21,7 @@ POLICY_REMEDY = "set gradientSteps: true in the site's policy"
 CLASS_REMEDY = "use a TorchLearner without its own train(), personal tensors or 16-bit parameters"
 
 LOCAL_TRAINING_KEPT = "the learners train locally instead of taking training.gradientSteps"
-"""How the warning begins of a run that has trained locally since release 0.10.0, which stored the same words."""
+"""The start of a warning. In a summary of release 0.10.0, these words are the only sign that the run took no steps."""
 
 LEAST_STEPS = 20
 """No plateau ends a run before so many steps. The first ones can raise the loss, while the optimiser knows little."""

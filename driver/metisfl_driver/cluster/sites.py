@@ -47,7 +47,7 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
         rows = [[row[0], model, *row[1:]] for row, model in zip(rows, models, strict=True)]
     lines = [f"version {version}", *in_columns(rows)]
     if any(cell.startswith("≈") for row in rows for cell in row):
-        lines.append("≈: the site withholds the interval, because of its policy or of too few events or errors")
+        lines.append("≈: no interval; the site's policy withholds it, or the site has too few events or errors")
     if rounds := [f"{each.best_baseline_round} at {each.learner}" for each in evaluations if each.best_baseline]:
         lines.append(f"each local baseline is shown at its own best round: {listed(rounds)}")
     return lines
