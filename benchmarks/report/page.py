@@ -59,6 +59,7 @@ def _render(template: str, results: Path, **context: Path) -> str:
         comparisons=comparisons,
         plots=plots,
         readme=readme,
+        simulated=readme.simulation_rows(results),
         scaling=scaling,
         sources=sources,
         stress=stress,

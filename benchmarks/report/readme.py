@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
+from statistics import median
 
 from benchmarks.compare import plan
 from benchmarks.compare.training.cases import DEPLOYMENTS, SIMULATORS, Case
 from benchmarks.report import comparisons, stress, words
 from benchmarks.report.comparisons import Comparison
-from benchmarks.report.training import Systems, Training, label
+from benchmarks.report.training import Training, label
+from benchmarks.suite.plan import MANY_CLIENTS
+from benchmarks.suite.records import figures_of
 
 CASE = Case(10, "1M")
 STRESS_SIZE = "50 × 1M"
@@ -29,11 +33,29 @@ class Row:
     """The number of runs behind each of the two times."""
 
 
-def training_rows(training: Training) -> list[Row]:
-    """A row for each other deployment or simulator that was measured beside this project."""
-    return _beside_others(training, "Deployed with TLS", DEPLOYMENTS) + _beside_others(
-        training, "Simulated", SIMULATORS
-    )
+def deployment_rows(training: Training) -> list[Row]:
+    """A row for each other deployment that was measured beside this project."""
+    own, *others = (system for system in DEPLOYMENTS if system != _RESTARTING)
+    seconds = training.median(CASE, own)
+    if seconds is None:
+        return []
+    counts = training.run_counts()
+    title = f"Deployed with TLS, {label(CASE)}"
+    return [
+        Row(title, seconds, DEPLOYMENTS[other], time, (counts[CASE, own], counts[CASE, other]))
+        for other in others
+        if (time := training.median(CASE, other))
+    ]
+
+
+def simulation_rows(results: Path) -> list[Row]:
+    """The row of many small clients. Simulators differ most there, because the tasks are shortest."""
+    result = figures_of(results, MANY_CLIENTS)
+    times = result.get("round_seconds", {})
+    if "pfl" not in times:
+        return []
+    title = f"Simulated, {result['per_round']} × 200k, from {result['clients']:,} learners"
+    return [Row(title, median(times["metisfl"]), SIMULATORS["pfl"], median(times["pfl"]), (result["runs"],) * 2)]
 
 
 def stress_rows(rounds: Comparison) -> list[Row]:
@@ -58,17 +80,3 @@ def table(rows: Sequence[Row]) -> str:
 
 def repeats(rows: Sequence[Row]) -> str:
     return words.runs([count for row in rows for count in row.run_counts])
-
-
-def _beside_others(training: Training, kind: str, systems: Systems) -> list[Row]:
-    own, *others = (system for system in systems if system != _RESTARTING)
-    seconds = training.median(CASE, own)
-    times = {system: time for system in others if (time := training.median(CASE, system))}
-    if seconds is None:
-        return []
-    counts = training.run_counts()
-    title = f"{kind}, {label(CASE)}"
-    return [
-        Row(title, seconds, systems[other], time, (counts[CASE, own], counts[CASE, other]))
-        for other, time in times.items()
-    ]

@@ -40,7 +40,7 @@ def describe(results: Path) -> str:
         (source,) = sources
         peers = dict.fromkeys(peer for result in found for peer in result.peers)
         others = f" The other systems were {', '.join(peers)}." if peers else ""
-        return f"All figures are from commit {source.commit}, on {source.day}. The machine: {source.machine}.{others}"
+        return f"The records are from commit {source.commit}, on {source.day}. The machine: {source.machine}.{others}"
     rows = []
     for source in sources:
         labels = dict.fromkeys(result.label for result in found if result.source == source)

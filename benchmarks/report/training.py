@@ -18,7 +18,7 @@ from benchmarks.suite.records import figures_of
 _SINGLE_RUN = "†"
 
 _NOISE = 1.1
-"""Two systems count as equally fast unless one needs this many times as long as the other."""
+"""Two systems count as equally fast unless each run of one needs this many times as long as each run of the other."""
 
 Systems = Mapping[str, str]
 """The systems of one table with their titles, beginning with this project's."""
@@ -65,9 +65,8 @@ class Training:
         """A sentence that says where each is faster; empty without results of both."""
         labels = defaultdict(list)
         for case in self._cases("simulate"):
-            ratio = self._ratio(case, "pfl", "simulate")
-            if ratio is not None:
-                labels[_standing(ratio)].append(label(case))
+            if other := self._values(case, "pfl"):
+                labels[_standing(self._values(case, "simulate"), other)].append(label(case))
         if not labels:
             return ""
         clauses = [f"{standing} at {words.listed(cases)}" for standing, cases in labels.items()]
@@ -97,8 +96,11 @@ class Training:
         return Counter((run.case, run.system) for run in self.runs)
 
     def median(self, case: Case, system: str, figure: str = "round_seconds") -> float | None:
-        values = [getattr(run, figure) for run in self.runs if run.case == case and run.system == system]
+        values = self._values(case, system, figure)
         return statistics.median(values) if values else None
+
+    def _values(self, case: Case, system: str, figure: str = "round_seconds") -> list[float]:
+        return [getattr(run, figure) for run in self.runs if run.case == case and run.system == system]
 
     def _cases(self, *systems: str) -> list[Case]:
         """The cases that any of these systems has run, by the number of learners and in the order of the models."""
@@ -134,17 +136,18 @@ def many_clients(results: Path) -> str:
     own = statistics.median(times["metisfl"])
     other = statistics.median(times["pfl"])
     return (
+        "With shorter tasks, a simulator's own work for each client counts more. "
         f"In `python -m benchmarks.experiments.simulators`, {result['per_round']:,} of {result['clients']:,} clients "
         f"train a perceptron of 200k parameters, without evaluation. A round takes {words.seconds(own)}, and "
         f"{words.seconds_and_factor(other, other / own)} in pfl-research. {words.runs([result['runs']])}"
     )
 
 
-def _standing(ratio: float) -> str:
-    """Describe this project, given another system's time divided by this project's."""
-    if ratio > _NOISE:
+def _standing(own: Sequence[float], other: Sequence[float]) -> str:
+    """Describe this project, given the times of its runs and of another system's."""
+    if min(other) > _NOISE * max(own):
         return "faster"
-    return "slower" if ratio < 1 / _NOISE else "about as fast"
+    return "slower" if min(own) > _NOISE * max(other) else "about as fast"
 
 
 def label(case: Case) -> str:

@@ -28,7 +28,7 @@ def test_what_was_measured_stands_on_the_page(tmp_path: Path) -> None:
 
     [row] = [line for line in text.splitlines() if line.startswith("| 2 × 10M | ")]
     assert "| 940 ms |" in row, "the limit of its line"
-    assert f"All figures are from commit {current_commit() or 'unknown'}, " in text
+    assert f"The records are from commit {current_commit() or 'unknown'}, " in text
 
 
 def test_a_failure_is_written_down_without_this_machines_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

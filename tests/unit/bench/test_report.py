@@ -141,6 +141,8 @@ def test_many_clients_are_compared_by_their_medians(tmp_path: Path) -> None:
 
     assert "50 of 1,000 clients" in text
     assert "A round takes 250 ms, and 200 ms (0.8 ×) in pfl-research. Each figure is the median of 3 runs." in text
+    in_readme = page.with_figures(page.BEGIN + page.END, tmp_path)
+    assert "| Simulated, 50 × 200k, from 1,000 learners | 250 ms | pfl-research | 200 ms (0.8 ×) |" in in_readme
 
 
 def test_runs_of_another_machine_are_left_out(tmp_path: Path) -> None:
@@ -229,7 +231,7 @@ def test_results_of_one_commit_need_no_table(tmp_path: Path) -> None:
     write_runs(file_of(tmp_path, "rules"), [samples.rules()])
 
     assert sources.describe(tmp_path) == (
-        "All figures are from commit 0123abc, on 2026-01-31. The machine: Some CPU, 2 cores, 8.0 GiB, Linux 6.1, "
+        "The records are from commit 0123abc, on 2026-01-31. The machine: Some CPU, 2 cores, 8.0 GiB, Linux 6.1, "
         "Python 3.11.7. The other systems were flwr 1.42.0, nvflare 2.9.0."
     )
 

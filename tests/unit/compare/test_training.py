@@ -154,6 +154,14 @@ def test_the_page_says_where_this_project_is_no_faster_than_a_simulator(tmp_path
     assert "`metisfl simulate` is faster at 10 × 100k, about as fast at 10 × 10M and slower at 10 × ResNet-18." in text
 
 
+def test_a_simulator_is_about_as_fast_if_the_runs_overlap(tmp_path):
+    for own, pfl in [(1.0, 0.9), (1.0, 1.3), (1.4, 1.3)]:
+        records.append(tmp_path, run("simulate", own, model="1M"))
+        records.append(tmp_path, run("pfl", pfl, model="1M"))
+
+    assert "`metisfl simulate` is about as fast at 10 × 1M." in page.render(tmp_path, tmp_path / "images")
+
+
 def test_the_page_only_describes_a_model_that_was_measured(tmp_path):
     records.append(tmp_path, run("simulate"))
     assert "ResNet-18 takes" not in page.render(tmp_path, tmp_path / "images")
@@ -166,7 +174,7 @@ def readme(folder):
     return page.with_figures(page.BEGIN + page.END, folder)
 
 
-def test_the_readme_shows_each_other_system_at_one_size_even_if_it_is_faster(tmp_path):
+def test_the_readme_shows_each_other_deployment_at_one_size(tmp_path):
     times = {"simulate": 1.0, "pfl": 0.7, "flower": 2.0, "run": 3.0, "flower-legacy": 9.0, "nvflare-deployment": 6.0}
     for system, seconds in times.items():
         records.append(tmp_path, run(system, seconds, model="1M"))
@@ -175,8 +183,6 @@ def test_the_readme_shows_each_other_system_at_one_size_even_if_it_is_faster(tmp
     assert [line for line in readme(tmp_path).splitlines() if "10 ×" in line] == [
         "| Deployed with TLS, 10 × 1M | 3 s | Flower's deprecated API | 9 s (3.0 ×) |",
         "| Deployed with TLS, 10 × 1M | 3 s | NVIDIA FLARE | 6 s (2.0 ×) |",
-        "| Simulated, 10 × 1M | 1 s | pfl-research | 700 ms (0.7 ×) |",
-        "| Simulated, 10 × 1M | 1 s | Flower | 2 s (2.0 ×) |",
     ]
 
 
