@@ -2404,7 +2404,7 @@ spec:
                     minimum: 0
                     type: integer
                     description: Number of further processes that encrypt, send and receive models, so that transfers use
-                      several cores. By default, there are none, and one event loop handles up to about 1 GB/s. The controller
+                      several cores. By default, there are none, and one event loop handles about 1 to 3 GB/s. The controller
                       warns if that loop limits the rounds while cores are idle. Then try half as many processes as the controller
                       has cores. Each takes 160Mi of the memory limit before memoryBudget is applied, and the models that
                       they share count towards that budget. Linux only.

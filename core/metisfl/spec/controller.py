@@ -72,7 +72,7 @@ class ControllerSpec(PodOptions):
 
     transfer_processes: Annotated[int, Field(ge=0, le=64)] | None = None
     """Number of further processes that encrypt, send and receive models, so that transfers use several cores. By
-    default, there are none, and one event loop handles up to about 1 GB/s. The controller warns if that loop limits the
+    default, there are none, and one event loop handles about 1 to 3 GB/s. The controller warns if that loop limits the
     rounds while cores are idle. Then try half as many processes as the controller has cores. Each takes 160Mi of the
     memory limit before memoryBudget is applied, and the models that they share count towards that budget. Linux
     only."""
