@@ -11,7 +11,7 @@ from benchmarks.compare import plan
 from benchmarks.compare.training import cases, records
 from benchmarks.report import comparisons, plots, readme, scaling, sources, stress, tables, words
 from benchmarks.report.comparisons import Comparison
-from benchmarks.report.training import Training, many_clients
+from benchmarks.report.training import ManyClients, Training
 from benchmarks.suite.records import figures_of
 
 BEGIN = "<!-- figures: written by make bench-report -->\n"
@@ -53,13 +53,12 @@ def _render(template: str, results: Path, **context: Path) -> str:
         figures=partial(figures_of, results),
         compared={part: Comparison.read(results, part) for part in plan.PARTS},
         training=Training.read(results),
-        many_clients=many_clients(results),
+        many_clients=ManyClients.read(results),
         cases=cases,
         records=records,
         comparisons=comparisons,
         plots=plots,
         readme=readme,
-        simulated=readme.simulation_rows(results),
         scaling=scaling,
         sources=sources,
         stress=stress,

@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from pathlib import Path
-from statistics import median
 
 from benchmarks.compare import plan
 from benchmarks.compare.training.cases import DEPLOYMENTS, SIMULATORS, Case
 from benchmarks.report import comparisons, stress, words
 from benchmarks.report.comparisons import Comparison
-from benchmarks.report.training import Training, label
-from benchmarks.suite.plan import MANY_CLIENTS
-from benchmarks.suite.records import figures_of
+from benchmarks.report.training import ManyClients, Training, label
 
 CASE = Case(10, "1M")
 STRESS_SIZE = "50 × 1M"
@@ -48,14 +44,12 @@ def deployment_rows(training: Training) -> list[Row]:
     ]
 
 
-def simulation_rows(results: Path) -> list[Row]:
+def simulation_rows(result: ManyClients | None) -> list[Row]:
     """The row of many small clients. Simulators differ most there, because the tasks are shortest."""
-    result = figures_of(results, MANY_CLIENTS)
-    times = result.get("round_seconds", {})
-    if "pfl" not in times:
+    if result is None:
         return []
-    title = f"Simulated, {result['per_round']} × 200k, from {result['clients']:,} learners"
-    return [Row(title, median(times["metisfl"]), SIMULATORS["pfl"], median(times["pfl"]), (result["runs"],) * 2)]
+    title = f"Simulated, {result.per_round} × 200k, from {result.clients:,} learners"
+    return [Row(title, result.seconds, SIMULATORS["pfl"], result.pfl_seconds, (result.runs, result.runs))]
 
 
 def stress_rows(rounds: Comparison) -> list[Row]:

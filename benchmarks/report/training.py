@@ -127,20 +127,34 @@ class Training:
         return text
 
 
-def many_clients(results: Path) -> str:
-    """Sentences on `python -m benchmarks.experiments.simulators`; empty without results of pfl-research."""
-    result = figures_of(results, MANY_CLIENTS)
-    times = result.get("round_seconds", {})
-    if "pfl" not in times:
-        return ""
-    own = statistics.median(times["metisfl"])
-    other = statistics.median(times["pfl"])
-    return (
-        "With shorter tasks, a simulator's own work for each client counts more. "
-        f"In `python -m benchmarks.experiments.simulators`, {result['per_round']:,} of {result['clients']:,} clients "
-        f"train a perceptron of 200k parameters, without evaluation. A round takes {words.seconds(own)}, and "
-        f"{words.seconds_and_factor(other, other / own)} in pfl-research. {words.runs([result['runs']])}"
-    )
+@dataclass(frozen=True)
+class ManyClients:
+    """The result of `python -m benchmarks.experiments.simulators`. Its times are the medians of the runs."""
+
+    clients: int
+    per_round: int
+    runs: int
+    seconds: float
+    pfl_seconds: float
+
+    @classmethod
+    def read(cls, results: Path) -> ManyClients | None:
+        """Return None without results of pfl-research."""
+        result = figures_of(results, MANY_CLIENTS)
+        times = result.get("round_seconds", {})
+        if "pfl" not in times:
+            return None
+        own, other = statistics.median(times["metisfl"]), statistics.median(times["pfl"])
+        return cls(result["clients"], result["per_round"], result["runs"], own, other)
+
+    def sentences(self) -> str:
+        other = words.seconds_and_factor(self.pfl_seconds, self.pfl_seconds / self.seconds)
+        return (
+            "With shorter tasks, a simulator's own work for each client counts more. "
+            f"In `python -m benchmarks.experiments.simulators`, {self.per_round:,} of {self.clients:,} clients "
+            f"train a perceptron of 200k parameters, without evaluation. A round takes {words.seconds(self.seconds)}, "
+            f"and {other} in pfl-research. {words.runs([self.runs])}"
+        )
 
 
 def _standing(own: Sequence[float], other: Sequence[float]) -> str:
