@@ -54,6 +54,9 @@ __all__ = [
 POLL_SECONDS = 1.0
 """Interval for checking whether an upload that waits for space is still needed."""
 
+EARLY_SECONDS = 30.0
+"""The longest that an upload waits for its round to begin. A learner gives up a stream that takes no data for 60 s."""
+
 Arriving: TypeAlias = Upload | FrozenUpload
 
 
@@ -367,6 +370,12 @@ class LearnerCalls:
     def comes_too_early(self, task: TaskId) -> bool:
         """Whether the task counts in a round that has not begun yet."""
         return self._conductor.machine.will_expect(task)
+
+    async def wait_for_round(self, task: TaskId) -> None:
+        """Hold an upload that comes too early. A learner that is refused pauses, and would miss a short round."""
+        if self.comes_too_early(task):
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._conductor.validator.wait_for_round(task), EARLY_SECONDS)
 
     def begin_upload(self, attempt: Attempt, task: TaskId, header: pb.UploadHeader) -> Arriving:
         """Begin an upload, or resume one whose earlier attempt broke. Raises NotTakenError, TooEarlyError, and OSError

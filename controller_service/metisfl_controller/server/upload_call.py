@@ -67,6 +67,7 @@ class UploadCall:
         has_received_chunks = False
         attempt = Attempt(await holder(self._calls, self._authorizer, header.lease_id, context), header.lease_id)
         task = await _task_of(header, attempt.learner, context)
+        await calls.wait_for_round(task)
 
         try:
             upload = calls.begin_upload(attempt, task, header)

@@ -14,6 +14,7 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire import frames
 from metisfl.wire.limits import CHUNK_BYTES
+from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_controller.conductor.versions.served_versions import ServedVersions
 from metisfl_controller.state.store import Store
 from tests.support.waiting import HANG_SECONDS, until
@@ -195,6 +196,31 @@ async def test_an_upload_under_way_while_its_round_closes_counts_in_the_next(
         await received(table, 3 * content.size)  # the initial model and both updates
         commits.set()
         assert (await verdict).receipt.outcome == pb.OUTCOME_ACCEPTED
+        assert (await slow.task("TRAIN")).model_version == 2
+        assert await w(slow, 2) == 5.0
+
+
+async def test_an_upload_that_begins_between_two_rounds_counts_without_a_second_attempt(
+    training: Scenes, commits: threading.Event, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A learner pauses before another attempt, and would miss a short round."""
+    asked_about, comes_too_early = [], LearnerCalls.comes_too_early
+
+    def record(calls: LearnerCalls, task: Any) -> bool:
+        asked_about.append(str(task))
+        return comes_too_early(calls, task)
+
+    monkeypatch.setattr(LearnerCalls, "comes_too_early", record)
+    spec = {"protocol": {"synchronous": {"overSelect": 1, "lateUpdates": "NextRound"}}, **versions(4)}
+    async with training("a-0", "a-1", **spec) as (_, (fast, slow), (task, first)):
+        await receive_the_first([fast, slow], [task, first])
+        await fast.delivers(task, weights(1.0))
+        delivery = asyncio.create_task(slow.delivers(first, weights(5.0)))
+        await until(lambda: first.task_id in asked_about)
+
+        commits.set()
+
+        await delivery
         assert (await slow.task("TRAIN")).model_version == 2
         assert await w(slow, 2) == 5.0
 

@@ -55,6 +55,11 @@ class UploadValidator:
         """Whether an upload of this task counts, or may count later."""
         return self.machine.expects(task) or self.machine.will_expect(task) or task in self.accepted
 
+    async def wait_for_round(self, task: TaskId) -> None:
+        """Wait while the task counts in a round that has not begun yet, or until the controller closes."""
+        while self.machine.will_expect(task) and not self._closed:
+            await self._phase_changed.wait()
+
     async def validate(self, upload: Upload) -> tuple[pb.Outcome.ValueType, str]:
         """Validate a complete upload and, if it is valid, pass it to the round. Its slot is freed after use.
 
@@ -78,10 +83,10 @@ class UploadValidator:
         """Check an upload, and report it to the state machine. Returns the outcome and the text for its receipt."""
         self.on_report(upload.task.learner, upload.report)
         flaw = await self._flaw(upload)
-        while self.machine.will_expect(upload.task) and not self._closed:
+        if self.machine.will_expect(upload.task):
             # Its round has closed without it, and the round in which it counts has not begun yet.
             upload.slot.set_use(Use.PARKED)
-            await self._phase_changed.wait()
+            await self.wait_for_round(upload.task)
         return self._conclude(upload, flaw)
 
     def _conclude(self, upload: Upload, flaw: str | None) -> tuple[pb.Outcome.ValueType, str]:

@@ -188,7 +188,7 @@ def test_metisfl_defect_a_dead_learner_hangs_a_synchronous_run_for_ever(script: 
 
 
 def test_a_late_update_is_not_refused_between_two_rounds(script: Callable[..., Any]) -> None:
-    """It is told to try again, as the round in which it counts has not begun."""
+    """It has to wait, as the round in which it counts has not begun."""
     f = script(learners=2, over_select=1, late_updates=True)
     f.started("a-0", "a-1")
     late = f.tasks["a-1"]
