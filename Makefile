@@ -60,7 +60,7 @@ quick-processes: $(READY) apiserver kernels
 lint: $(READY) ## ruff, mypy, import rules
 	$(BIN)/ruff format --check $(CODE)
 	$(BIN)/ruff check $(CODE)
-	$(BIN)/lint-imports --config hack/import-contracts.toml
+	$(BIN)/lint-imports hack/import-contracts.toml
 	$(BIN)/mypy
 
 format: $(READY) ## Format the code
@@ -107,7 +107,7 @@ keras-adapter: $(ADAPTERS)
 	KERAS_BACKEND=torch $(PYTEST) -m "not slow" $(call tests_of,keras)
 
 # These tests would spend most of their time on optimising tiny programs.
-QUICK_XLA := --xla_backend_optimization_level=0 --xla_cpu_use_fusion_emitters=false
+QUICK_XLA := --xla_backend_optimization_level=0
 
 jax-adapter: $(ADAPTERS)
 	XLA_FLAGS='$(QUICK_XLA)' $(PYTEST) -m "not slow" $(call tests_of,jax)
@@ -193,8 +193,8 @@ kind: $(READY) ## `make e2e` on a kind cluster of two nodes, with Docker or Podm
 
 TARGETS ?= test extended processes
 
-coverage: $(READY) ## List the lines that no test reaches, also in child processes: TARGETS="unit processes" (Python 3.13+)
-	$(INSTALL) coverage==7.18.1
+coverage: $(READY) ## List the lines that no test reaches, also in child processes: TARGETS="unit processes"
+	$(INSTALL) coverage==7.19.0
 	$(BIN)/python hack/line-coverage $(if $(TARGETS),make --keep-going $(TARGETS))
 
 ##@ Other versions and platforms
@@ -207,7 +207,7 @@ newest-python: $(READY) ## Run federations on the newest Python, with the newest
 	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions newest 3.15
 
 lowest-versions: $(READY) ## Run federations with the lowest versions that pyproject.toml allows
-	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions lowest 3.11
+	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions lowest 3.14
 
 # The tests of kubeconfigs use no API server. They compare with kubectl, which lacked several of their settings in 1.20.
 oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20, and the installations with 1.29 and 1.30
@@ -319,5 +319,5 @@ $(TENSORFLOW): $(ADAPTERS)
 
 $(TRACKING)/.ready: $(READY)
 	$(PYTHON) -m venv $(TRACKING)
-	$(TRACKING)/bin/python -m pip install --quiet mlflow==3.18.2 tensorboard==2.22.0
+	$(TRACKING)/bin/python -m pip install --quiet mlflow==3.19.0 tensorboard==2.22.0
 	@touch $@

@@ -6,7 +6,7 @@ import math
 from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -20,8 +20,8 @@ from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
 from metisfl.tables.rescaled import Comparison
 
-Floats: TypeAlias = NDArray[np.float64]
-Counts: TypeAlias = NDArray[np.int64]
+type Floats = NDArray[np.float64]
+type Counts = NDArray[np.int64]
 
 CODES = (0, 1, 2)
 """The values that are usual in a category which is declared as a number.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import combinations
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from metisfl.api.analyses import (
     AnalysisResult,
@@ -46,7 +46,7 @@ class _Place(NamedTuple):
     group: tuple[str, str | bool] | None
 
 
-_Counts: TypeAlias = dict[_Place, int]
+type _Counts = dict[_Place, int]
 
 
 def small_differences(results: Mapping[str, AnalysisResult]) -> Iterator[SmallDifference]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from pydantic import BaseModel
 
@@ -25,7 +25,7 @@ from metisfl.api.views import (
 from metisfl.text import plural
 from metisfl_analyses.digits import HIDDEN, fixed
 
-Rows: TypeAlias = list[dict[str, Any]]
+type Rows = list[dict[str, Any]]
 """A table with all digits, for a CSV file or a data frame. Columns have the names of the fields in results.json."""
 
 

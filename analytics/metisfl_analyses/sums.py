@@ -14,7 +14,7 @@ import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import combinations, islice
-from typing import Annotated, Any, Literal, NamedTuple, Self, TypeAlias
+from typing import Annotated, Any, Literal, NamedTuple, Self
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -451,7 +451,7 @@ class Step(_Model):
         return arrays
 
 
-Asked: TypeAlias = Annotated[Census | Step, Field(discriminator="kind")]
+Asked = Annotated[Census | Step, Field(discriminator="kind")]
 
 _ASKED: TypeAdapter[Asked] = TypeAdapter(Asked)
 

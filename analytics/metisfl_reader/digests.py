@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -22,7 +22,7 @@ from metisfl.tables.threads import in_threads
 from metisfl_reader.cells import BOOLEANS, Cells, Sheet, plain_numbers
 from metisfl_reader.errors import TableError
 
-Digests: TypeAlias = NDArray[np.uint64]
+type Digests = NDArray[np.uint64]
 
 # These are not the reader's patterns and markers, which may change between releases.
 _ROW_NUMBERS = re.compile(r"(unnamed: \d+)?")

@@ -203,7 +203,7 @@ def _legible(table: Any) -> tuple[Any, dict[str, str]]:
                 list(map(str, pc.min_max(column).as_py().values()))
         except pa.ArrowNotImplementedError:
             continue
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             if pa.types.is_temporal(column.type):
                 unreadable[name] = IMPOSSIBLE_DATE
                 column = column.cast(pa.int32() if column.type.bit_width == 32 else pa.int64())

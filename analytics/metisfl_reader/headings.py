@@ -7,13 +7,12 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import TypeAlias
 
 from metisfl.spec.table import comparable
 from metisfl_reader.errors import TableError, shown
 from metisfl_reader.options import PREFIX, ColumnOptions
 
-Head: TypeAlias = Sequence[Sequence[str]]
+type Head = Sequence[Sequence[str]]
 
 HEAD_ROWS = 100
 """The headings are searched for in this number of rows."""

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from os import PathLike
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -33,7 +33,7 @@ from metisfl_reader.pieces import open_pieces
 from metisfl_reader.texts import joined_texts, text_rows
 from metisfl_reader.words import Hashes
 
-Identify: TypeAlias = Callable[[Sheet, Columns, Callable[[str], int]], NDArray[np.uint64]]
+type Identify = Callable[[Sheet, Columns, Callable[[str], int]], NDArray[np.uint64]]
 
 _NO_ROWS = "there are no rows below its headings"
 

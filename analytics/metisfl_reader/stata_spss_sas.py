@@ -157,7 +157,7 @@ def _with_dates(read: _Read, names: Sequence[str]) -> dict[str, Any]:
         return {}
     try:
         return dict(read(encoding=_BYTES, usecols=list(names))[0].items())
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         half = len(names) // 2
         if not half:
             return {}

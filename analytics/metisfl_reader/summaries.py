@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-Numbers: TypeAlias = Sequence[NDArray[np.float64]]
+type Numbers = Sequence[NDArray[np.float64]]
 """The columns of numbers, each with shape (rows,) and NaN for missing values."""
 
 _TOTAL = (

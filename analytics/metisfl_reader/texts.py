@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -40,7 +40,7 @@ class RawText(NamedTuple):
     text: str
 
 
-TextRows: TypeAlias = list[HashedText] | list[RawText]
+type TextRows = list[HashedText] | list[RawText]
 
 
 def joined_texts(columns: Columns, names: Sequence[str], rows: NDArray[np.intp]) -> list[str]:
@@ -55,7 +55,7 @@ def text_rows(
     spec = preparation.table.text
     assert spec is not None
     if spec.encoding is TextEncoding.RAW:
-        return list(map(RawText, features, texts))
+        return list(map(RawText, features, texts, strict=True))
     hashing = Hashing(spec.buckets, kept)
     weights = bucket_weights(preparation.rarities, spec.all_buckets)
     return [HashedText(row, *own) for row, own in zip(features, hashing.weighted(texts, weights), strict=True)]

@@ -14,14 +14,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import chain, compress, islice, pairwise
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 from xxhash import xxh3_64_digest
 
-Hashes: TypeAlias = NDArray[np.uint64]
-WeightedBuckets: TypeAlias = tuple[NDArray[np.int32], NDArray[np.float32]]
+type Hashes = NDArray[np.uint64]
+type WeightedBuckets = tuple[NDArray[np.int32], NDArray[np.float32]]
 
 _KIND_WEIGHTS = np.array([1.0, 0.7, 0.5])
 """The weights of words, pairs and pieces. A word has several pieces, which would otherwise outweigh it."""

@@ -8,13 +8,13 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Self, TypeAlias
+from typing import Self
 
 import numpy as np
 
 SAMPLE_SECONDS = 0.05
 
-Runner: TypeAlias = int | str
+type Runner = int | str
 """The id of a process, or the result of `main_thread`."""
 
 

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import uvloop
@@ -50,8 +50,6 @@ AT_A_TIME = 2
 
 CHANGE = 0.01
 """Standard deviation of what the learner with the largest change adds to the model."""
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -345,7 +343,7 @@ class _Learner:
             self.figures.largest_error = max(self.figures.largest_error, error)
         self._seen = version, model.copy()
 
-    def _aside(self, call: Callable[[], T]) -> T:
+    def _aside[T](self, call: Callable[[], T]) -> T:
         with self.figures.aside():
             return call()
 

@@ -37,7 +37,7 @@ def current_commit() -> str | None:
     command = ["git", "rev-parse", "--short=7", "HEAD"]
     try:
         done = subprocess.run(command, cwd=RESULTS.parent, capture_output=True, text=True, timeout=30, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return done.stdout.strip()
 

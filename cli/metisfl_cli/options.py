@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from metisfl_driver.cluster.access import Cluster
     from metisfl_driver.runs.interface import Run
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 target_argument = click.argument("name", metavar="FOLDER|NAME")
 overrides_option = click.option(
@@ -65,7 +64,7 @@ class DiskFailed(click.ClickException):
     exit_code = 3
 
 
-def cluster_options(command: F) -> F:
+def cluster_options[F: Callable[..., Any]](command: F) -> F:
     """Add the options -n and --context, which the command gets as `namespace` and `kube_context`."""
     context_option = click.option(
         "--context", "kube_context", metavar="NAME", help="Kubeconfig context to use.  [default: the current context]"

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def parameters_option(command: F) -> F:
+def parameters_option[F: Callable[..., Any]](command: F) -> F:
     """Add the option -p KEY=VALUE, which the command gets as the dictionary `parameters`."""
     return click.option(
         "parameters",

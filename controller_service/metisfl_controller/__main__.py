@@ -64,7 +64,7 @@ def _has_rounds(file: Path) -> bool:
 
     try:
         return FederationFile.read(file).federation().spec.kind.facts.has_rounds
-    except (SpecError, OSError):
+    except SpecError, OSError:
         return False
 
 

@@ -68,7 +68,7 @@ def _quota_v2(folder: Path) -> float | None:
     try:
         quota, period = (folder / "cpu.max").read_text().split()
         return None if quota == "max" else int(quota) / int(period)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 
@@ -77,7 +77,7 @@ def _quota_v1(folder: Path) -> float | None:
     try:
         quota = int((folder / "cpu.cfs_quota_us").read_text())
         period = int((folder / "cpu.cfs_period_us").read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return quota / period if quota > 0 else None
 

@@ -40,5 +40,5 @@ def _file_digest(found: type) -> str:
     """The SHA-256 of a class's file; empty if it has none. It is cached, because the file may change after import."""
     try:
         return hashlib.sha256(Path(inspect.getfile(found)).read_bytes()).hexdigest()
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return ""

@@ -32,11 +32,11 @@ import re
 import sqlite3
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import metisfl
 
-Document: TypeAlias = dict[str, Any]
+type Document = dict[str, Any]
 
 UNSENT_TENSORS = 2
 """Format of a state directory whose model has tensors that are not sent in every round, so the files of versions do not

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 ONLY_UNTRAINED = (
     "there is no result yet, because no round was committed; the untrained version 0 can be asked for by its number"
 )
 
-T = TypeVar("T")
 
-
-def choose_result(*, last: T, best: T | None, has_personal_tensors: bool) -> T:
+def choose_result[T](*, last: T, best: T | None, has_personal_tensors: bool) -> T:
     """Return `best` if the run keeps a best version, and otherwise `last`, which is the final or the newest version.
 
     The two can be anything that belongs to a version, such as its number or its file. Sites keep personal tensors only

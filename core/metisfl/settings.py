@@ -9,11 +9,8 @@ import logging
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TypeVar
 
 from metisfl.logs import LogFormat
-
-T = TypeVar("T")
 
 _MAX_INTEGER = 2**31 - 1
 
@@ -45,7 +42,7 @@ class SettingsReader:
     def text(self, name: str) -> str:
         return self._environment.get(name, "")
 
-    def parsed(self, name: str, default: T, parse: Callable[[str], T], expected: str) -> T:
+    def parsed[T](self, name: str, default: T, parse: Callable[[str], T], expected: str) -> T:
         """Read a variable with `parse`, which raises ValueError, or SettingsError if it has a more exact message."""
         text = self.text(name)
         try:

@@ -31,7 +31,7 @@ def install(home: Home, wanted: str) -> None:
     folder = home.root / f"kubernetes-{wanted}"
     if not _is_complete(folder):
         with step(f"installing Kubernetes {wanted}"):
-            _create_environment(folder, [f"{name}={wanted}" for name in _PACKAGES])
+            create_environment(folder, [f"{name}={wanted}" for name in _PACKAGES])
         etcd = shutil.which("etcd")
         if etcd is None:
             raise ClusterError("etcd is not on the path although the package etcd-server is installed")
@@ -43,19 +43,20 @@ def install_api_server(folder: Path, wanted: str) -> None:
     """Put what the operator's tests need into `folder / "bin"`. Works without root, and on any distribution."""
     if not all((folder / "bin" / name).exists() for name in ("kube-apiserver", "kubectl", "etcd")):
         with step(f"installing the API server of Kubernetes {wanted}"):
-            _create_environment(folder, [f"kubernetes-server={wanted}", f"kubernetes-client={wanted}", "etcd"])
+            create_environment(folder, [f"kubernetes-server={wanted}", f"kubernetes-client={wanted}", "etcd"])
 
 
 def _is_complete(folder: Path) -> bool:
     return all((folder / "bin" / name).exists() for name in (*COMPONENTS, "etcd"))
 
 
-def _create_environment(folder: Path, packages: list[str]) -> None:
+def create_environment(folder: Path, packages: list[str]) -> None:
+    """Install packages of conda-forge into a new folder."""
     installer = next(filter(None, map(shutil.which, _INSTALLERS)), None)
     if installer is None:
         raise ClusterError(
-            "the binaries of Kubernetes come from conda-forge: put micromamba, mamba or conda on the path, "
-            f"or the binaries ({', '.join(COMPONENTS)}, etcd) into {folder / 'bin'}"
+            f"{', '.join(packages)} must come from conda-forge: put micromamba, mamba or conda on the path, "
+            f"or the binaries into {folder / 'bin'}"
         )
     shutil.rmtree(folder, ignore_errors=True)
     channel = ("--override-channels", "--channel", "conda-forge")

@@ -81,7 +81,7 @@ def _parser() -> argparse.ArgumentParser:
     nodes = commands.add_parser("node", help="add further nodes, cut their link or power, or remove them")
     nodes.add_argument("action", choices=["up", "cut-link", "cut-power", "remove"], help="`up` also undoes a cut")
     nodes.add_argument("nodes", nargs="+", type=Worker.named, metavar="NAME", help="node1 to node8")
-    commands.add_parser("base-image", help="build the base image of the Dockerfiles from Debian packages")
+    commands.add_parser("base-image", help="build the base image of the Dockerfiles, without a registry")
     image = commands.add_parser("image", help="build an image with buildah and load it into the node")
     image.add_argument("name", help="for example localhost/metisfl-controller:dev")
     image.add_argument("dockerfile", type=Path)

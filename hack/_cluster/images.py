@@ -5,13 +5,14 @@ import shutil
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from _cluster import machine
+from _cluster import binaries, machine
 from _cluster.home import Home
 from _cluster.shell import Argument, run, run_visibly, step
 
-BASE = "docker.io/library/python:3.11-slim"
-_BASE_LINE = re.compile(r"^(FROM python:3\.11-slim)(@sha256:[0-9a-f]{64})?\b", re.MULTILINE)
-_BASE_PACKAGES = "python3,python3-venv,ca-certificates,libgomp1"
+PYTHON = "3.14"
+BASE = f"docker.io/library/python:{PYTHON}-slim"
+_BASE_LINE = re.compile(rf"^(FROM python:{re.escape(PYTHON)}-slim)(@sha256:[0-9a-f]{{64}})?\b", re.MULTILINE)
+_BASE_PACKAGES = "ca-certificates,libgomp1"
 _AUTHORITIES = Path("/etc/ssl/certs/ca-certificates.crt")
 
 
@@ -41,19 +42,25 @@ def build(
 
 
 def make_base(home: Home) -> None:
-    """Make the base image out of Debian packages, under the name that Dockerfiles know it by, unless it is there."""
+    """Make the base image under the name that Dockerfiles know it by, unless it is there.
+
+    It has Debian packages, and conda-forge's Python, because Debian's is too old.
+    """
     if image_id(home, BASE):
         return
     machine.install(machine.PACKAGES)
     folder = _folder(home.base_image)
     root = folder / "root.tar"
-    with step(f"making {BASE} of Debian packages"):
+    python = folder / "python"
+    with step(f"making {BASE}"):
         if not root.exists():
             unfinished = folder / "unfinished.tar"
             options = ["--variant=minbase", f"--include={_BASE_PACKAGES}"]
             options += [f"--dpkgopt=path-exclude=/usr/share/{folder}/*" for folder in ("doc", "info", "locale", "man")]
             run("mmdebstrap", *options, machine.CODENAME, unfinished, machine.mirror(), timeout=900)
             unfinished.rename(root)
+        if not (python / "bin" / "python").exists():
+            binaries.create_environment(python, [f"python={PYTHON}"])
         # Builds reach package indexes as this machine does, so they trust whom it trusts.
         shutil.copy(_AUTHORITIES, folder / "authorities.crt")
         (folder / "pip.conf").write_text(f"[global]\ncert = {_AUTHORITIES}\n")
@@ -62,12 +69,14 @@ def make_base(home: Home) -> None:
             "ADD root.tar /\n"
             f"COPY authorities.crt {_AUTHORITIES}\n"
             "COPY pip.conf /etc/pip.conf\n"
-            "RUN ln -s python3 /usr/bin/python\n"
+            "COPY python /usr/local\n"
+            f"ENV SSL_CERT_FILE={_AUTHORITIES}\n"  # This Python's OpenSSL would look where it was installed.
             "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
             'CMD ["python3"]\n'
         )
         run(*_buildah(home, "build", "--isolation", "chroot", "-t", BASE, folder), timeout=600)
         root.unlink()
+        shutil.rmtree(python)
 
 
 def image_id(home: Home, name: str) -> str | None:

@@ -93,7 +93,8 @@ def _authority(pki: Path) -> None:
     key = pki / "ca.key"
     certificate = pki / "ca.crt"
     if not (key.exists() and certificate.exists()):
-        run(*_new_key(key), "-x509", "-days", _DAYS, "-subj", "/CN=metisfl-test-ca", "-out", certificate)
+        usage = ("-addext", "keyUsage=critical,keyCertSign")  # Python refuses an authority without it.
+        run(*_new_key(key), "-x509", "-days", _DAYS, "-subj", "/CN=metisfl-test-ca", *usage, "-out", certificate)
 
 
 def _certificate(pki: Path, name: str, subject: str, dns: Iterable[str] = (), ips: Iterable[str] = ()) -> None:

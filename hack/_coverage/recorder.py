@@ -1,4 +1,4 @@
-"""Records the lines that this process and its forks run. Needs Python 3.13.
+"""Records the lines that this process and its forks run.
 
 coverage.py saves its data when a process exits, but our tests kill many of theirs. Here, each source file has a record
 with one byte for each line, which all processes map into their memory. A line reports itself only once, so the tests

@@ -129,7 +129,7 @@ def launch(
             ended = _follow(coordination, progress)
         except Interrupted as interrupt:
             ended = _interrupt(coordination, f"stopped by {interrupt}")
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             # A process that has closed its connection may still be writing its traceback.
             ended = _crashed(log, end_child(process, STOP_SECONDS) or 0)
         finally:

@@ -20,7 +20,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from typing import TypeVar
 
 from pydantic import AwareDatetime, ValidationError
 
@@ -36,7 +35,6 @@ FEDERATION = "federation.yaml"
 """The name of the Federation file in a revision."""
 
 _COPIED_MODEL = re.compile(r'(?<="file":)"[^"]*/(initial-[0-9a-f]{16}[^"/]*)"')
-_Stored = TypeVar("_Stored", bound=SpecModel)
 
 
 class Request(SpecModel):
@@ -152,7 +150,7 @@ class StudyFolder:
     def _file(self, model: type[SpecModel]) -> Path:
         return self.root / f"{model.__name__.lower()}.json"
 
-    def _read(self, model: type[_Stored]) -> _Stored | None:
+    def _read[Stored: SpecModel](self, model: type[Stored]) -> Stored | None:
         file = self._file(model)
         try:
             return model.model_validate_json(file.read_bytes())

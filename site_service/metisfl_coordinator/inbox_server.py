@@ -96,7 +96,7 @@ class InboxServer:
             try:
                 client, _ = self._listener.accept()
                 threading.Thread(target=self._answer, args=(client,), daemon=True).start()
-            except (OSError, RuntimeError):  # There are too many files or threads.
+            except OSError, RuntimeError:  # There are too many files or threads.
                 stop.wait(_ACCEPT_PAUSE_SECONDS)
 
     def _answer(self, client: socket.socket) -> None:

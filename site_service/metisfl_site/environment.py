@@ -103,7 +103,7 @@ def is_of_own_aggregator(bundle: Bundle) -> bool:
     host = bundle.spec.endpoint.rpartition(":")[0].strip("[]")
     try:
         addresses = [address[0] for *_, address in socket.getaddrinfo(host, None)]
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
     return all(ipaddress.ip_address(address).is_private for address in addresses)
 

@@ -45,7 +45,7 @@ print(json.dumps(look))
 """,
     "learner": """
 import metisfl_learner.examples, sklearn, torch
-assert torch.version.cuda is None, torch.__version__
+assert torch.version.cuda is None or not is_for_cpus, torch.__version__
 from importlib.util import find_spec
 assert all(map(find_spec, ["opacus", "openpyxl", "pandas", "PIL", "pyarrow"])), "an extra is missing"
 from torch._native.common_utils import check_native_jit_disabled
@@ -115,7 +115,8 @@ def restricted(kubectl: Any, namespace: str) -> str:
 def test_image_runs_without_root_on_a_read_only_root(
     kubectl: Any, restricted: str, images: Mapping[str, str], role: str, checks: str
 ) -> None:
-    logs = run_to_end(kubectl, restricted, pod(role, images[role], ["python", "-c", LOOK_AROUND + checks]))
+    code = f"is_for_cpus = {os.environ.get('TORCH_BUILD', '+cpu') == '+cpu'}\n{LOOK_AROUND}{checks}"
+    logs = run_to_end(kubectl, restricted, pod(role, images[role], ["python", "-c", code]))
     assert json.loads(logs.splitlines()[-1]) == {"user": 10001, "writable": ["/tmp"]}
 
 

@@ -68,7 +68,7 @@ def at_equal_time(document, folder):
     problem = Problem(**json.loads(spec["learner"]["parameters"]["problem"]))
     batch_seconds = [1] * (problem.sites - 1) + [4]
     batches = [batches_in_epoch(len(problem.examples_of(site)[1])) for site in range(problem.sites)]
-    task_seconds = list(map(mul, batches, batch_seconds))
+    task_seconds = list(map(mul, batches, batch_seconds, strict=True))
     # Without the extra second, the limit would coincide with the last update of the site that takes longest.
     limit = problem.rounds * max(task_seconds) + 1
     if "bufferSize" in spec["protocol"].get("asynchronous", {}):

@@ -79,7 +79,7 @@ class _Controller:
         """gRPC would only log an error of this class, and the site would try again."""
         try:
             await getattr(self, call)(requests, context)
-        except (grpc.aio.BaseError, asyncio.InvalidStateError, StopAsyncIteration):
+        except grpc.aio.BaseError, asyncio.InvalidStateError, StopAsyncIteration:
             raise
         except Exception as error:  # noqa: BLE001 - raised when the controller has stopped
             self.error = error

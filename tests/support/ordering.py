@@ -2,9 +2,6 @@
 
 from collections.abc import Callable, Sequence
 from itertools import islice
-from typing import TypeVar
-
-Test = TypeVar("Test")
 
 LONG = (
     # make processes
@@ -30,7 +27,7 @@ LONG = (
 """Files and folders with long tests. Each stays together, because its tests may share expensive fixtures."""
 
 
-def long_first(tests: Sequence[Test], name_of: Callable[[Test], str], workers: int) -> list[Test]:
+def long_first[Test](tests: Sequence[Test], name_of: Callable[[Test], str], workers: int) -> list[Test]:
     """With `--dist worksteal`, each worker gets one contiguous share of the list, and idle workers take tests from the
     end of another's share. So the entries of LONG are dealt out to the beginnings of the shares."""
     entries: dict[str | None, list[Test]] = {entry: [] for entry in (*LONG, None)}

@@ -5,11 +5,8 @@ The commit's hash chooses the share, so that successive commits run different te
 
 import re
 from collections.abc import Sequence
-from typing import TypeVar
 
 import pytest
-
-Test = TypeVar("Test")
 
 SHARES = 30
 """A share takes about two minutes on two slow cores. Raise this number as the slow tests grow."""
@@ -43,7 +40,7 @@ def index_of(commit: str) -> int:
     return int(commit[:7] or "0", 16) % SHARES
 
 
-def share_of(tests: Sequence[Test], commit: str) -> list[Test]:
+def share_of[Test](tests: Sequence[Test], commit: str) -> list[Test]:
     return list(tests[index_of(commit) :: SHARES])
 
 

@@ -378,7 +378,7 @@ def test_a_release_is_tested_first_and_its_charts_follow_its_images() -> None:
 def test_the_pinned_base_image_is_the_same_in_all_dockerfiles() -> None:
     bases = {re.search(r"^FROM (python\S+)", text, re.MULTILINE)[1] for text in dockerfiles().values()}
     assert len(bases) == 1
-    assert re.fullmatch(r"python:3\.11-slim@sha256:[0-9a-f]{64}", bases.pop())
+    assert re.fullmatch(r"python:3\.14-slim@sha256:[0-9a-f]{64}", bases.pop())
 
 
 def test_a_build_without_a_registry_stands_on_the_base_image_made_here(
@@ -414,6 +414,15 @@ def test_a_release_fails_when_an_image_cannot_be_built(tmp_path: Path) -> None:
         script("release").build_images(tmp_path, tmp_path, "localhost", "1.0")
 
 
+def test_only_the_learner_gets_the_build_of_pytorch_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    build_arguments = script("images").build_arguments
+    monkeypatch.setenv("TORCH_BUILD", "")
+    assert build_arguments("learner", ["FRAMEWORK=torch"]) == ["TORCH_BUILD=", "FRAMEWORK=torch"]
+    assert build_arguments("operator", []) == []
+    monkeypatch.delenv("TORCH_BUILD")
+    assert build_arguments("learner", []) == []
+
+
 def test_a_release_has_images_for_the_named_platform(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "hack").mkdir()
     (tmp_path / "hack" / "images").write_text("import sys; print(*sys.argv[-2:])")
@@ -423,7 +432,7 @@ def test_a_release_has_images_for_the_named_platform(tmp_path: Path, capfd: pyte
 
 def test_make_venv_says_what_to_do_with_a_python_that_the_pins_do_not_support() -> None:
     problem = script("check-python").problem
-    assert problem((3, 11)) is None
+    assert problem(tuple(map(int, (ROOT / ".python-version").read_text().split(".")))) is None
     assert "make PYTHON=python3." in problem((3, 9))
     assert "pip install" not in problem((3, 9))
     assert "pip install '.[local,sklearn]'" in problem((3, 99))

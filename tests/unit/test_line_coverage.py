@@ -2,10 +2,7 @@
 
 import signal
 import subprocess
-import sys
 import venv
-
-import pytest
 
 from hack._coverage.measurement import Measurement
 
@@ -21,7 +18,6 @@ else:
 """
 
 
-@pytest.mark.skipif(sys.version_info < (3, 13), reason="coverage needs Python 3.13")
 def test_lines_of_forked_and_killed_processes_add_up_until_the_source_changes(tmp_path):
     source = tmp_path / "package" / "program.py"
     source.parent.mkdir()

@@ -127,7 +127,7 @@ class DescriptiveResultBuilder(DisclosureRules):
         If a cell's count is hidden, its mean and standard deviation are rounded.
         """
         parts = parts_of(column, counts)
-        cells_by_group = map(self._cells, parts, few, left_out)
+        cells_by_group = map(self._cells, parts, few, left_out, strict=True)
         present, missing = zip(*cells_by_group, strict=True)
 
         cells = []
@@ -152,7 +152,7 @@ class DescriptiveResultBuilder(DisclosureRules):
         self, column: ColumnSpec, counts: Counts, few: Mask, left_out: Mask
     ) -> Iterator[Characteristic]:
         """Yield a line for each value of a category, and a line for its missing values if it has any."""
-        cells_by_group = map(self._cells, counts, few, left_out)
+        cells_by_group = map(self._cells, counts, few, left_out, strict=True)
         *lines, missing = zip(*cells_by_group, strict=True)
         for value, cells in zip(column.values or (), lines, strict=True):
             yield Characteristic(column=column.name, kind="Value", value=value, cells=list(cells))

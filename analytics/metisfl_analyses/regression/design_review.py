@@ -168,7 +168,8 @@ def of_own_rows(
     rows = design.shape[1] if persons is None else persons.max() + 1
     while isinstance(progress, Question):
         sums: dict[str, Any] = contribute(design, progress, min_count, persons=persons, weights=weights)
-        progress = advance(progress, sums | {"rows": rows}, min_count, min_sites=1, unshown=none_unshown)
+        sums["rows"] = rows
+        progress = advance(progress, sums, min_count, min_sites=1, unshown=none_unshown)
     return progress
 
 

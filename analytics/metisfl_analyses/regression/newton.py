@@ -127,8 +127,15 @@ def advance(
         return Fit(beta + step, covariance, kept, unbounded)
     if iteration >= MAX_ITERATIONS:
         return None
-    state = {"last": beta, "likelihood": likelihood, "kept": kept, "gain": gain, "variances": variances}
-    return question.replace(beta=beta + step, iteration=iteration + 1, **state)
+    return question.replace(
+        beta=beta + step,
+        iteration=iteration + 1,
+        last=beta,
+        likelihood=likelihood,
+        kept=kept,
+        gain=gain,
+        variances=variances,
+    )
 
 
 def inverse(information: Floats, kept: NDArray[np.bool_]) -> Floats | None:

@@ -11,7 +11,7 @@ of events between two exact points, the number after each point, and the number 
 
 from __future__ import annotations
 
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,7 +22,7 @@ from metisfl_analyses.built_in import Counts, Floats
 from metisfl_analyses.survival.fit import at_risk, log_log_interval, product_limit
 from metisfl_analyses.survival.rounded import RoundedEstimate, estimate_of_rounded, with_survival_ranges
 
-_Mask: TypeAlias = NDArray[np.bool_]
+type _Mask = NDArray[np.bool_]
 
 
 class GroupEstimate:
@@ -106,7 +106,7 @@ class GroupEstimate:
         at_times = [rounded.at(cell) for cell in self._chosen]
         completed = curve.model_copy(
             update={
-                "at_times": list(map(_filled_from_rounded, curve.at_times, at_times)),
+                "at_times": list(map(_filled_from_rounded, curve.at_times, at_times, strict=True)),
                 "rounded_events": rounded_count(self._events_so_far[-1]),
                 "rounded_points": rounded.points(cells),
                 "rounded_at_times": at_times,

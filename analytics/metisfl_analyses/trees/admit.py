@@ -67,7 +67,7 @@ class TreesAdmission(DisclosureRules):
             )
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
 
-        outcome_grid, *feature_grids = map(self._first_grid, totals["counts"], totals["moments"])
+        outcome_grid, *feature_grids = map(self._first_grid, totals["counts"], totals["moments"], strict=True)
         _, outcome_scale = outcome_grid
         mean = float(totals["moments"][0, 0]) / training_rows
         if min_count > 1 and not is_logistic:
@@ -199,4 +199,4 @@ def are_dominated(min_count: int, cells: Counts, powers: Floats) -> bool:
     """Return whether a few rows dominate the variance of the outcomes that have this histogram and these
     `power_sums`.
     """
-    return bool(rules.exceptions(cells, rules.squares_of(cells.sum(), powers), min_count))
+    return bool(rules.exceptions(cells, rules.squares_of(int(cells.sum()), powers), min_count))

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 from pydantic import BaseModel
 
 from metisfl.api.kinds import QuantityKind
 from metisfl_reports.publication import digits
 from metisfl_reports.publication.special import special_fields
-
-_Part = TypeVar("_Part", bound=BaseModel)
 
 _ROUNDINGS: Mapping[QuantityKind, Callable[[float], float]] = {
     QuantityKind.COUNT: digits.whole,
@@ -24,7 +22,7 @@ _ROUNDINGS: Mapping[QuantityKind, Callable[[float], float]] = {
 }
 
 
-def with_rounded_numbers(exact: _Part) -> _Part:
+def with_rounded_numbers[Part: BaseModel](exact: Part) -> Part:
     """Return a copy for publication. Raises TypeError for a number whose field declares no kind."""
     model_class = type(exact)
     fields = {

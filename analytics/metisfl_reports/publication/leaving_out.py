@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from metisfl.api.analyses import (
     AnalysisResult,
@@ -18,8 +17,6 @@ from metisfl.api.analyses import (
     Term,
 )
 from metisfl_analyses.differences import criteria, small_differences
-
-_Effect = TypeVar("_Effect", Term, SubgroupEffect)
 
 _NO_ESTIMATE = dict.fromkeys(
     ("estimate", "standard_error", "lower", "upper", "p", "ratio", "ratio_lower", "ratio_upper")
@@ -73,7 +70,7 @@ def without_small_cells(result: BuiltInResult) -> BuiltInResult:
         return result
     small = result.small_cells
 
-    def shown(effect: _Effect, name: str) -> _Effect:
+    def shown[Effect: (Term, SubgroupEffect)](effect: Effect, name: str) -> Effect:
         return effect.model_copy(update=_NO_ESTIMATE) if name in small else effect
 
     def is_compared(term: str) -> bool:

@@ -5,14 +5,13 @@ from __future__ import annotations
 import math
 import textwrap
 from collections.abc import Callable, Sequence
-from typing import TypeAlias
 from xml.etree import ElementTree
 
 from metisfl.api.views import CalibrationPlot, DecisionCurve, ForestPlot
 from metisfl.display.formatting import printable
 from metisfl_analyses.distributions import Z95
 
-_Place: TypeAlias = Callable[[float], float]
+type _Place = Callable[[float], float]
 
 _BLUE = "#0072b2"
 _LINE_HEIGHT = 22

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import chain, groupby
-from typing import TypeAlias
 
 import numpy as np
 
@@ -15,7 +14,7 @@ from metisfl.api.documents import ValidationRow
 from metisfl.metrics.intervals import Estimator
 from metisfl.metrics.validation import CROSSED, MOMENTS, SCORES, SUBGROUPS, Floats, Grouping, ValidationSums
 
-Values: TypeAlias = Sequence[tuple[str, str]]
+type Values = Sequence[tuple[str, str]]
 
 
 def merged_by_sites(values: Values, sites: Floats, least: int) -> Grouping:

@@ -5,17 +5,15 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
 if TYPE_CHECKING:
     from metisfl.encryption.keys import ModelKey
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
-
-def key_option(help: str, *, required: bool = False) -> Callable[[_Command], _Command]:
+def key_option[Command: Callable[..., Any]](help: str, *, required: bool = False) -> Callable[[Command], Command]:
     """Return a decorator that adds the option `--key`, which the command gets as `key_file`.
 
     The file is checked before the command runs.

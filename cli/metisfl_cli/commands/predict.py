@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, redirect_stdout
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -16,10 +16,8 @@ from metisfl_cli.extras import require
 from metisfl_cli.options import model_option
 from metisfl_cli.parameters import parameters_option
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def _model_options(command: F) -> F:
+def _model_options[F: Callable[..., Any]](command: F) -> F:
     """Add the arguments and options that both commands have."""
     decorators = [
         click.argument("run", type=click.Path(path_type=Path)),

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import click
 import numpy as np
@@ -20,7 +20,7 @@ from metisfl_reader.draft import Draft, Note
 from metisfl_reader.errors import TableError
 from metisfl_reader.options import PREFIX, column_key
 
-_AddNote: TypeAlias = Callable[[Note, Path | None], None]
+type _AddNote = Callable[[Note, Path | None], None]
 
 
 def with_date_parts(

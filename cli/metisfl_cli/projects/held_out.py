@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -21,7 +21,7 @@ from metisfl_reader.digests import cell_digests
 from metisfl_reader.draft import Draft, Note, names_identifier
 from metisfl_reader.reading import TableRows
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 
 def unnamed_person(

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from metisfl.spec.table import MAX_COLUMNS, MAX_TEXT, MAX_VALUES, MAX_VALUES_IN_ALL, comparable
 from metisfl_reader.categories import finder
 from metisfl_reader.draft import OTHER, RARE, Draft, Note
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 _MOST_INDICATORS = 250_000_000
 """A learner keeps a float32 for each row and each value of a category. So many of them take 1 GB."""

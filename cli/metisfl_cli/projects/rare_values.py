@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -17,7 +17,7 @@ from metisfl_reader.draft import OTHER, RARE_VALUES, Note
 from metisfl_reader.options import FileOptions
 from metisfl_reader.reading import TableRows
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 _MOST_NAMED = 30
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import click
 import numpy as np
@@ -42,7 +42,7 @@ from metisfl_reader.options import PREFIX, FileOptions, column_key
 from metisfl_reader.reading import TableRows, read_rows
 from metisfl_reader.texts import joined_texts
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 _WHOLE_NUMBER = re.compile(r"-?[0-9]+")
 _RESULT = re.compile(rf"({LIMIT_SIGN})?-?[0-9]+([.,][0-9]+)?")

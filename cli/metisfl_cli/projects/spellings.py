@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from metisfl.spec.table import comparable
 from metisfl.text import listed
 from metisfl_reader.options import YES_NO_PAIRS, respelling
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 _DIGITS = re.compile(r"[0-9]+")
 

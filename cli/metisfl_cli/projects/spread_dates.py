@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import click
 import numpy as np
@@ -16,7 +16,7 @@ from metisfl_cli.projects.dates import choose_time
 from metisfl_reader.date_drafts import LEAST_DAYS
 from metisfl_reader.reading import TableRows
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 _YEAR = re.compile("(.*)(?:year|yr)(.*)")
 _MONTH_AND_DAY = ("month|mnth|mon?", "day ?of ?month|day|dy")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import click
 
@@ -21,7 +21,7 @@ from metisfl_reader.draft import Draft, Note
 from metisfl_reader.options import ARROW, PREFIX, column_key
 from metisfl_reader.reading import TableRows
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 _MOST_CATEGORIES = 20
 

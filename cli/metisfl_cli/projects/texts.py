@@ -80,7 +80,8 @@ def with_encoder(drafted: Mapping[str, Any], texts: Sequence[str], source: str) 
 
 
 def _classes(drafted: Mapping[str, Any]) -> Sequence[str]:
-    return next(column.get("values", ()) for column in drafted["columns"] if column["name"] == drafted["target"])
+    target = next(column for column in drafted["columns"] if column["name"] == drafted["target"])
+    return list(target.get("values", ()))
 
 
 def _show_texts(table: Mapping[str, Any], how: str, remedy: str) -> None:

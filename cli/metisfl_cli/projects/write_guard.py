@@ -11,12 +11,9 @@ import tempfile
 from collections.abc import Callable
 from multiprocessing.pool import ThreadPool
 from pathlib import Path
-from typing import TypeVar
 from unittest.mock import patch
 
 from metisfl_site.confinement import kernel, landlock
-
-T = TypeVar("T")
 
 
 def is_supported() -> bool:
@@ -24,7 +21,7 @@ def is_supported() -> bool:
     return sys.platform == "linux" and bool(landlock.supported()[0])
 
 
-def call_writing_only_to(folder: Path, function: Callable[[], T]) -> T:
+def call_writing_only_to[T](folder: Path, function: Callable[[], T]) -> T:
     """Call a function that may write only to `folder`, to devices and to caches. Other writes raise PermissionError."""
     # Libraries lock their cached data sets even to read them.
     caches = [Path(os.environ.get(name) or "~/.cache").expanduser() for name in ("XDG_CACHE_HOME", "HF_HOME")]

@@ -6,7 +6,6 @@ import math
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 import numpy as np
 
@@ -27,8 +26,6 @@ from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.user_code.loading import EntrypointError
-
-T = TypeVar("T")
 
 _MAX_TENSORS = 12
 _MAX_LEARNERS = 5
@@ -364,7 +361,7 @@ def _row(name: str, text: str) -> str:
     return f"  {name:<10}  {text}"
 
 
-def _timed(call: Callable[[], T]) -> tuple[T, float]:
+def _timed[T](call: Callable[[], T]) -> tuple[T, float]:
     """Call a function, and return its result and the seconds that it took."""
     began = time.monotonic()
     result = call()

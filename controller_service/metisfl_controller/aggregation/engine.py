@@ -18,7 +18,6 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from metisfl.wire.codecs import Encoding
 from metisfl.wire.layout import Buffer
@@ -28,8 +27,6 @@ from metisfl_controller.aggregation.kernels.flaws import Search
 from metisfl_controller.aggregation.kernels.runtime import Compiling
 from metisfl_controller.aggregation.kernels.schedule import Kernel
 from metisfl_controller.aggregation.rule import Rule, Staged
-
-T = TypeVar("T")
 
 MAX_PATIENCE_SECONDS = 0.02
 """Maximum time that a fold waits for others. With more, uploads would have to wait for memory."""
@@ -144,7 +141,7 @@ class Engine:
         """
         return asyncio.wrap_future(self._submit(lambda: Search(encoding).flaw(content)))
 
-    def run(self, call: Callable[[], T], *, after_folds: bool = False) -> asyncio.Future[T]:
+    def run[T](self, call: Callable[[], T], *, after_folds: bool = False) -> asyncio.Future[T]:
         """Run any other function that uses kernels. It does not wait for folds, unless `after_folds` is set."""
         return asyncio.wrap_future(self._submit(call, barrier=after_folds))
 
@@ -153,7 +150,7 @@ class Engine:
         self._queue.put(_CLOSE)
         self._thread.join()
 
-    def _submit(self, call: Callable[[], T], *, barrier: bool = False) -> Future[T]:
+    def _submit[T](self, call: Callable[[], T], *, barrier: bool = False) -> Future[T]:
         """Queue a call for the aggregation thread, and return its future. With `barrier`, earlier folds run first."""
         future: Future[T] = Future()
         self._queue.put(_Call(lambda: _run_unless_cancelled(future, call), barrier))
@@ -256,12 +253,12 @@ def _complete(folds: Sequence[_Fold], error: BaseException | None = None) -> Non
             futures[0].get_loop().call_soon_threadsafe(on_loop)
 
 
-def _run_unless_cancelled(future: Future[T], call: Callable[[], T]) -> None:
+def _run_unless_cancelled[T](future: Future[T], call: Callable[[], T]) -> None:
     if future.set_running_or_notify_cancel():
         _run_and_set_outcome(future, call)
 
 
-def _run_and_set_outcome(future: Future[T], call: Callable[[], T]) -> None:
+def _run_and_set_outcome[T](future: Future[T], call: Callable[[], T]) -> None:
     """Run `call`, and complete the future with its result or its exception."""
     try:
         result = call()

@@ -6,7 +6,7 @@ import io
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
@@ -16,10 +16,8 @@ from metisfl.wire.layout import Buffer
 from metisfl.wire.tensor_files import mapped
 from metisfl_controller.aggregation.changes import Array, TensorRange, read_only
 
-T = TypeVar("T")
 
-
-class _Lazy(Mapping[str, T]):
+class _Lazy[T](Mapping[str, T]):
     """A read-only mapping that reads a value only when it is accessed."""
 
     def __init__(self, names: Collection[str], read: Callable[[str], T]) -> None:

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import ClassVar, Self, TypeAlias
+from typing import ClassVar, Self
 
 from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -17,7 +17,7 @@ from metisfl.wire.layout import Buffer, Layout
 from metisfl_controller.aggregation.kernels.schedule import Kernel
 from metisfl_controller.aggregation.memory import MAX_SLOTS
 
-WarnCallback: TypeAlias = Callable[[WarningReason, str], None]
+type WarnCallback = Callable[[WarningReason, str], None]
 
 FUSED = 8
 """Maximum number of uploads that are folded together. More would not be much faster, and would keep their memory for

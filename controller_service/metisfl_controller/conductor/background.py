@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class Background:
@@ -17,13 +15,13 @@ class Background:
         self._cancellable: set[asyncio.Task[Any]] = set()
         self._failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
         return task
 
-    def run_now(self, work: Callable[[], T]) -> asyncio.Future[T]:
+    def run_now[T](self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Call a function that needs no waiting. Its outcome is treated like that of a task, which would cost more."""
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         try:
@@ -33,7 +31,7 @@ class Background:
             self._keep_error(future)
         return future
 
-    def start_cancellable(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start_cancellable[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that `finish` cancels instead of waiting for it."""
         task = self.start(work)
         self._cancellable.add(task)

@@ -11,7 +11,6 @@ import json
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
@@ -57,7 +56,7 @@ POLL_SECONDS = 1.0
 EARLY_SECONDS = 30.0
 """The longest that an upload waits for its round to begin. A learner gives up a stream that takes no data for 60 s."""
 
-Arriving: TypeAlias = Upload | FrozenUpload
+type Arriving = Upload | FrozenUpload
 
 
 class NotTakenError(Exception):

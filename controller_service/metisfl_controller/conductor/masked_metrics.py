@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Collection, Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import numpy as np
 
@@ -75,14 +75,12 @@ _NO_VOTES = (
 _LAST_VERSIONS_UNJUDGED = "the last versions have no metrics because it {}, so they may be better than the result; {}"
 _ALLOW_VOTES = "ask the other sites to allow maskedVotes, and continue the run"
 
-Answer = TypeVar("Answer", covariant=True)
-
 
 class NoTotalError(Exception):
     """The result has no masked total. The message says why."""
 
 
-class _Question(Protocol[Answer]):
+class _Question[Answer](Protocol):
     """A question for a total, or for a vote."""
 
     @property
@@ -166,7 +164,7 @@ class MaskedMetrics:
             completed = details.with_total(self._report(question, metrics, sites, min_count))
         await committed.in_store(lambda: committed.store.record_details(version, completed))
 
-    async def total_of_result(
+    async def total_of_result[Answer](
         self, version: int, spec: FederationSpec, sites: Set[str], question: _Question[Answer]
     ) -> Answer:
         """Try a total after the run, without waiting for an absent site. Raises NoTotalError."""
@@ -290,7 +288,7 @@ class MaskedMetrics:
         await self._wait_for_connections(sites)
         return {site: offered[site] for site in sites if site in self._streams.open}
 
-    async def _add_up(
+    async def _add_up[Answer](
         self, version: int, sites: Set[str], question: _Question[Answer], failures: _Failures
     ) -> Answer | None:
         """Try a sum once. If it fails, add the cause to `failures`, and return None."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -19,7 +19,7 @@ from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.values.evaluation import Total, noisy_counts
 from metisfl_controller.state.committed import CommittedState
 
-VersionTotals: TypeAlias = Mapping[MetricSource, tuple[int, Mapping[str, Total]]]
+type VersionTotals = Mapping[MetricSource, tuple[int, Mapping[str, Total]]]
 """For each source, a version that it has evaluated, and the totals of that version's pooled metrics."""
 
 _MAX_CURVES = 8

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple, TypeVar
+from typing import Any, BinaryIO, NamedTuple
 
 from metisfl.api import (
     ActivityDocument,
@@ -61,8 +61,6 @@ from metisfl_controller.state.members import Member
 from metisfl_controller.state.records import LearnerEvaluation, Outcome, RoundRecord, StoredVersion
 from metisfl_controller.state.registry import Learner
 from metisfl_reports.validation.building import with_intervals
-
-T = TypeVar("T")
 
 _STATES = {
     Phase.INITIALISING: FederationState.INITIALISING,
@@ -152,7 +150,7 @@ class ConductorView:
             )[:most_listed]
         return _federation_document(self._conductor, await self._committed.published(), listed)
 
-    async def read(self, query: Callable[[HistoryReader], T]) -> T:
+    async def read[T](self, query: Callable[[HistoryReader], T]) -> T:
         """Run a query of the history in the store's thread."""
         return await self._committed.in_store(lambda: query(self._committed.store.history))
 

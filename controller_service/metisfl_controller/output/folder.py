@@ -6,15 +6,13 @@ import asyncio
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import BinaryIO, TypeVar
+from typing import BinaryIO
 from urllib.parse import unquote, urlsplit
 
 from metisfl.host.durability import make_directory
 from metisfl.host.files import remove_left_overs, replacing
 from metisfl.host.platforms import sync_data
 from metisfl_controller.output.destination import DestinationError, ExistsError, ForbiddenError
-
-T = TypeVar("T")
 
 _PIECE_BYTES = 32 << 20
 """Files are synced in pieces of this size, because dirty pages of a large file could fill a container's memory."""
@@ -63,7 +61,7 @@ class Folder:
                     sync_data(file.fileno())
 
 
-async def _in_thread(call: Callable[[], T]) -> T:
+async def _in_thread[T](call: Callable[[], T]) -> T:
     """Run a call in a thread, because the volume may be a slow network file system. Raises DestinationError."""
     try:
         return await asyncio.to_thread(call)

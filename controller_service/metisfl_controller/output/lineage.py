@@ -91,7 +91,7 @@ def delivered_by(text: bytes | None, uid: str) -> set[int]:
             for version in document.get("versions", [])
             if is_same_federation and "file" in version
         }
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         return set()
 
 

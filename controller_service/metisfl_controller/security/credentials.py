@@ -8,7 +8,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import grpc
 
@@ -25,8 +25,6 @@ from metisfl.tls.pem import (
     read_certificates,
 )
 from metisfl.tls.verification import issuer_flaw
-
-T = TypeVar("T")
 
 
 class CredentialsError(ValueError):
@@ -67,7 +65,7 @@ class TlsFolder:
         return self._issuer.newest()
 
 
-class _Watched(Generic[T]):
+class _Watched[T]:
     """A value that `read` computes from the contents of some files."""
 
     def __init__(self, files: list[Path], read: Callable[..., T], log: ContextLogger) -> None:

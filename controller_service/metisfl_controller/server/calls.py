@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NoReturn, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol, Self
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -22,8 +22,6 @@ STALLED_SECONDS = 60.0
 IDLE_SECONDS = 240.0
 """A model stream stays open between two transfers, because opening one takes longer than transferring a small model. It
 is closed after this time, because many proxies close connections that are idle for five minutes."""
-
-M = TypeVar("M")
 
 
 @dataclass(slots=True)
@@ -79,7 +77,7 @@ class Received:
         return message
 
 
-async def first_message(messages: AsyncIterator[M], context: Context, seconds: float = STALLED_SECONDS) -> M:
+async def first_message[M](messages: AsyncIterator[M], context: Context, seconds: float = STALLED_SECONDS) -> M:
     try:
         async with asyncio.timeout(seconds):
             return await anext(messages)
@@ -92,12 +90,12 @@ async def first_message(messages: AsyncIterator[M], context: Context, seconds: f
         await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
 
 
-async def next_message(messages: AsyncIterator[M], context: Context) -> M | None:
+async def next_message[M](messages: AsyncIterator[M], context: Context) -> M | None:
     """The first message of the next transfer on a stream; None if there is none within the time limit."""
     try:
         async with asyncio.timeout(IDLE_SECONDS):
             return await anext(messages)
-    except (StopAsyncIteration, TimeoutError):
+    except StopAsyncIteration, TimeoutError:
         return None
     except DecodeError as error:
         await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))

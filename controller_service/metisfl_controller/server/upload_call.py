@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import TypeAlias
 
 import grpc
 
@@ -34,9 +33,9 @@ the end."""
 
 _OUTCOMES = {number: name.removeprefix("OUTCOME_").lower() for name, number in pb.Outcome.items()}
 
-Message: TypeAlias = pb.UploadRequest | WholeUpload | Chunk | FrameError
-Messages: TypeAlias = AsyncIterator[Message]
-Begin: TypeAlias = Callable[[Messages, Context], Awaitable[Message | None]]
+type Message = pb.UploadRequest | WholeUpload | Chunk | FrameError
+type Messages = AsyncIterator[Message]
+type Begin = Callable[[Messages, Context], Awaitable[Message | None]]
 
 
 class UploadCall:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence, Set
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import BinaryIO, TypeVar
+from typing import BinaryIO
 
 from metisfl import text
 from metisfl.api import BestVersion
@@ -48,8 +48,6 @@ from metisfl_controller.state.sources import CodeRevision
 from metisfl_controller.state.store import Store
 from metisfl_controller.state.warnings import WarningList
 from metisfl_controller.state.weights import ModelWeights, Weighing
-
-T = TypeVar("T")
 
 
 class CommittedState:
@@ -122,7 +120,7 @@ class CommittedState:
         warning = self.warnings.get(WarningReason.EARLIER_PRIVACY_UNKNOWN, "")
         return "" if warning is None else warning.message
 
-    async def in_store(self, call: Callable[[], T]) -> T:
+    async def in_store[T](self, call: Callable[[], T]) -> T:
         """Run a blocking function in the store's thread, after all earlier ones, and when enough files can be opened.
         Raises StateError if the disk fails."""
         storing = self._storing

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from io import BufferedReader
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -27,7 +27,7 @@ from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.tensor_files import TensorLocation, content, pieces, read_header
 from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, is_mapped, mapped_file, release
 
-Allocate: TypeAlias = Callable[[int], Buffer]
+type Allocate = Callable[[int], Buffer]
 """Allocates a zeroed, aligned buffer with this number of bytes."""
 
 _UNFINISHED = re.compile(r"(v[0-9-]+(-rule)?|frozen)\.tmp")

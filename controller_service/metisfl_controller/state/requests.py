@@ -33,7 +33,7 @@ def read_request(directory: Path, newest: int | None) -> StoredRequest | None:
     version. Raises OSError."""
     try:
         request = StoredRequest.model_validate_json((directory / _FILE).read_bytes())
-    except (FileNotFoundError, ValidationError):
+    except FileNotFoundError, ValidationError:
         # The aggregator will repeat the request.
         return None
     return request if newest is not None and request.base_version <= newest else None

@@ -11,7 +11,6 @@ import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from functools import partial
-from typing import TypeVar
 
 from metisfl.backoff import Backoff
 from metisfl.spec import FederationSpec
@@ -19,8 +18,6 @@ from metisfl.spec.termination import MetricSource
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.tracking.points import PointReader, result_points
 from metisfl_controller.tracking.tracker import Tracker, TrackingError, write_missing
-
-T = TypeVar("T")
 
 BACKOFF = Backoff(first=1.0, longest=30.0)
 PAUSE_SECONDS = 1.0
@@ -121,7 +118,7 @@ class Follower:
             self.done.set()
 
 
-async def _in_thread(function: Callable[..., T], *arguments: object) -> T:
+async def _in_thread[T](function: Callable[..., T], *arguments: object) -> T:
     """Call a tracker in a daemon thread. The process would wait at its exit for a thread of asyncio or AnyIO, and so
     for a server that does not answer."""
     result: Future[T] = Future()

@@ -29,7 +29,7 @@ import marshal
 import struct
 from collections.abc import Callable
 from dataclasses import asdict, dataclass
-from typing import Any, NamedTuple, TypeAlias, cast
+from typing import Any, NamedTuple, cast
 
 from metisfl.logs import LogFormat
 
@@ -38,9 +38,9 @@ ALIVE_SECONDS = 1.0
 
 _LENGTH = struct.Struct("<Q")
 
-Record: TypeAlias = tuple[Any, ...]
+type Record = tuple[Any, ...]
 
-Piece: TypeAlias = bytes | tuple[int, int, int]
+type Piece = bytes | tuple[int, int, int]
 """A message of a download, or the start, the end and the serial number of its block in the shared memory."""
 
 

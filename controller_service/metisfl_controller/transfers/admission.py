@@ -25,13 +25,10 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from enum import Enum, auto
 from itertools import islice
-from typing import Generic, TypeAlias, TypeVar
 
 from metisfl_controller.aggregation.memory import MOST_STREAMS
 from metisfl_controller.transfers.concurrency import ConcurrencyLimit
 from metisfl_controller.transfers.incoming import IncomingUploads
-
-Key = TypeVar("Key", bound=Hashable)
 
 WATCH_SECONDS = 1.0
 """How long the speed of an upload is measured before it is assessed, and the interval of assessments while others are
@@ -67,7 +64,7 @@ class Use(Enum):
 
 
 @dataclass(frozen=True)
-class Admit(Generic[Key]):
+class Admit[Key: Hashable]:
     """Start receiving this upload, in a slot or in a file."""
 
     key: Key
@@ -75,13 +72,13 @@ class Admit(Generic[Key]):
 
 
 @dataclass(frozen=True)
-class MoveToFile(Generic[Key]):
+class MoveToFile[Key: Hashable]:
     """Copy this upload to a file, then call `moved`. It keeps its slot until then."""
 
     key: Key
 
 
-Decision: TypeAlias = Admit[Key] | MoveToFile[Key]
+type Decision[Key: Hashable] = Admit[Key] | MoveToFile[Key]
 
 
 @dataclass
@@ -93,7 +90,7 @@ class _Occupant:
     """Whether the upload left while it was being moved. Its slot is freed after the move."""
 
 
-class Admission(Generic[Key]):
+class Admission[Key: Hashable]:
     """The state of the queue and the slots. After each call that may change something, call `decide`.
 
     Small models have thousands of slots, so all of them are only checked a few times per second.

@@ -11,7 +11,6 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from metisfl.wire import frames
 from metisfl.wire.compression import Zstd
@@ -23,7 +22,7 @@ from metisfl_controller.transfers.shared_memory import Block
 BATCH = 4
 """Number of chunks that are created at a time."""
 
-Join: TypeAlias = Callable[[Sequence[bytes | memoryview]], bytes | Block]
+type Join = Callable[[Sequence[bytes | memoryview]], bytes | Block]
 """Puts the pieces of a message together, in this process's memory or in shared memory."""
 
 

@@ -75,7 +75,7 @@ class Download:
         There is one offset for each section, and missing ones mean 0.
         """
         sizes = self._sizes
-        if len(offsets) <= len(sizes) and all(map(frames.is_border, offsets, sizes)):
+        if len(offsets) <= len(sizes) and all(map(frames.is_border, offsets, sizes, strict=False)):
             return None
         count = f"{len(sizes)} sections" if len(sizes) > 1 else "one section"
         nbytes = " and ".join(map(str, sizes))

@@ -118,7 +118,7 @@ def is_from_a_federation(spec: InitialModelSpec, file: BinaryIO) -> bool:
         return True
     try:
         return is_trained_version(read_header(file).metadata or {})
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return False  # Reported when the model is read.
 
 
@@ -170,7 +170,7 @@ async def _download(
 def _digest(file: BinaryIO) -> str:
     file.flush()
     file.seek(0)
-    return hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]
+    return hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[call-overload, no-any-return]
 
 
 def _compare(found: str, expected: str) -> None:

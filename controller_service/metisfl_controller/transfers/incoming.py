@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
-
-Key = TypeVar("Key", bound=Hashable)
 
 
-class IncomingUploads(Generic[Key]):
+class IncomingUploads[Key: Hashable]:
     """The uploads that are being received. `received` returns how many bytes an upload has at the moment."""
 
     def __init__(self, received: Callable[[Key], int]) -> None:

@@ -34,7 +34,7 @@ class ProxyTransport(httpx.AsyncBaseTransport):
         if proxy not in self._transports:
             try:
                 self._transports[proxy] = httpx.AsyncHTTPTransport(verify=self._tls or True, proxy=proxy)
-            except (ValueError, httpx.InvalidURL):
+            except ValueError, httpx.InvalidURL:
                 # Without the cause, which may quote the proxy's password.
                 raise httpx.InvalidURL(
                     f"{url.scheme}_proxy or all_proxy must be a URL with http, https or socks5, such as http://proxy:3128"

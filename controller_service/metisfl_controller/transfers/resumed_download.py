@@ -139,7 +139,7 @@ def _retry_after(response: httpx.Response) -> float:
     try:
         date = parsedate_tz(value)
         return mktime_tz(date) - time.time() if date else 0.0
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
 
 

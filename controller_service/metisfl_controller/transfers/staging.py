@@ -12,7 +12,7 @@ import shutil
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from metisfl.logs import ContextLogger
 from metisfl.wire.layout import Buffer, aligned_zeros
@@ -23,8 +23,6 @@ from metisfl_controller.transfers.admission import Admission, Admit, Decision, M
 from metisfl_controller.transfers.copier import Copier
 from metisfl_controller.transfers.load import LoadMeter
 from metisfl_controller.transfers.shared_memory import OtherProcesses
-
-T = TypeVar("T")
 
 POLL_SECONDS = 0.02
 """Interval for checking the queue and the controller's load while uploads are waiting."""
@@ -231,7 +229,7 @@ class StagingPool:
         """Each file's part of UNSYNCED_BYTES."""
         return min(WRITTEN_BACK_BYTES, UNSYNCED_BYTES // max(1, self._admission.in_files))
 
-    def on_disk(self, call: Callable[[], T]) -> asyncio.Future[T]:
+    def on_disk[T](self, call: Callable[[], T]) -> asyncio.Future[T]:
         """Run a function that waits for the disk."""
 
         def ended(_: object) -> None:

@@ -7,7 +7,7 @@ and p-values are two-sided.
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated, Any, Literal, TypeAlias
+from typing import Annotated, Any, Literal
 
 from pydantic import Field, RootModel
 from pydantic.json_schema import SkipJsonSchema
@@ -140,7 +140,7 @@ class Problem(_Document):
     terms: list[str] = Field(default=[], description="The terms, columns or groups that it concerns")
 
 
-_Sites: TypeAlias = Annotated[
+_Sites = Annotated[
     Setting | None, Field(description="The sites whose rows were used; a group behind an aggregator counts as one")
 ]
 
@@ -340,7 +340,7 @@ class Performance(_Document):
     )
 
 
-TimeScale: TypeAlias = Literal["PooledCurve", "SiteCurves", "Pieces"]
+TimeScale = Literal["PooledCurve", "SiteCurves", "Pieces"]
 
 
 class HazardsTest(_Document):
@@ -498,7 +498,7 @@ class SurvivalAt(_Document):
     at_risk_rounded: bool = Field(default=False, description="atRiskBefore is rounded to a multiple of 5")
 
 
-MedianStatus: TypeAlias = Literal["Reached", "NotReached", "Withheld"]
+MedianStatus = Literal["Reached", "NotReached", "Withheld"]
 
 
 class Curve(_Document):
@@ -584,8 +584,8 @@ class CustomResult(_Document):
     problems: list[Problem] = []
 
 
-BuiltInResult: TypeAlias = RegressionResult | TableResult | SurvivalResult | TreesResult
-AnalysisResult: TypeAlias = BuiltInResult | CustomResult
+BuiltInResult = RegressionResult | TableResult | SurvivalResult | TreesResult
+AnalysisResult = BuiltInResult | CustomResult
 
 
 class AnalysesDocument(RootModel[dict[str, Annotated[AnalysisResult, Field(discriminator="type")]]]):

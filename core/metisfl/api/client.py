@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from http import HTTPStatus
 from pathlib import Path
-from typing import Generic, Literal, TypeAlias, TypeVar
+from typing import Literal
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -22,9 +22,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import ControllerApiError, HttpRequest, Response, StatusError
 from metisfl.host.downloads import SHA256_HEADER, save
 
-T = TypeVar("T")
-R = TypeVar("R", bound=Response)
-Version: TypeAlias = int | Literal["best", "result"]
+type Version = int | Literal["best", "result"]
 
 _JSON = {"Content-Type": "application/json"}
 
@@ -42,7 +40,7 @@ def read_token(file: Path) -> str:
 
 
 @dataclass(frozen=True)
-class ControllerClient(Generic[R]):
+class ControllerClient[R: Response]:
     """A client of one controller. All methods raise the errors of `transport`, and those that return documents also
     raise DocumentError."""
 
@@ -180,7 +178,7 @@ class ControllerClient(Generic[R]):
         body = json.dumps(document).encode()
         self._send(HttpRequest(method, path, headers=_JSON, body=body))
 
-    def _read(self, request: HttpRequest, kind: type[T]) -> T:
+    def _read[T](self, request: HttpRequest, kind: type[T]) -> T:
         """Send a request, and parse the JSON response as the type `kind`. Raises DocumentError if that fails."""
         try:
             return TypeAdapter(kind).validate_json(self._send(request))

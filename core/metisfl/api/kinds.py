@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 
 class QuantityKind(Enum):
@@ -37,15 +37,15 @@ class QuantityKind(Enum):
     """It is left out."""
 
 
-Setting: TypeAlias = Annotated[int, QuantityKind.SETTING]
-Time: TypeAlias = Annotated[float, QuantityKind.SETTING]
-Coarse: TypeAlias = Annotated[float, QuantityKind.COARSE]
-Count: TypeAlias = Annotated[int, QuantityKind.COUNT]
-WeightedCount: TypeAlias = Annotated[float, QuantityKind.COUNT]
-Estimate: TypeAlias = Annotated[float, QuantityKind.ESTIMATE]
-PValue: TypeAlias = Annotated[float, QuantityKind.P_VALUE]
-Percent: TypeAlias = Annotated[float, QuantityKind.PERCENT]
-Difference: TypeAlias = Annotated[float, QuantityKind.DIFFERENCE]
-Probability: TypeAlias = Annotated[float, QuantityKind.PROBABILITY]
-TeamCount: TypeAlias = Annotated[int, QuantityKind.TEAM_ONLY]
-TeamValue: TypeAlias = Annotated[float, QuantityKind.TEAM_ONLY]
+Setting = Annotated[int, QuantityKind.SETTING]
+Time = Annotated[float, QuantityKind.SETTING]
+Coarse = Annotated[float, QuantityKind.COARSE]
+Count = Annotated[int, QuantityKind.COUNT]
+WeightedCount = Annotated[float, QuantityKind.COUNT]
+Estimate = Annotated[float, QuantityKind.ESTIMATE]
+PValue = Annotated[float, QuantityKind.P_VALUE]
+Percent = Annotated[float, QuantityKind.PERCENT]
+Difference = Annotated[float, QuantityKind.DIFFERENCE]
+Probability = Annotated[float, QuantityKind.PROBABILITY]
+TeamCount = Annotated[int, QuantityKind.TEAM_ONLY]
+TeamValue = Annotated[float, QuantityKind.TEAM_ONLY]

@@ -123,5 +123,5 @@ def _error_detail(response: httpx.Response) -> str:
     """Return the controller's explanation of a failed request, or else the name of the HTTP status."""
     try:
         return str(response.json()["detail"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return response.reason_phrase

@@ -5,7 +5,7 @@ Each type of analysis builds these from its result. The terminal and the web pag
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, Literal
 
 from pydantic import Field, computed_field
 
@@ -137,7 +137,7 @@ class Listing(_Figure):
     text: str
 
 
-Block: TypeAlias = Note | TextTable | ForestPlot | SurvivalPlot | CalibrationPlot | DecisionCurve | BarChart | Listing
+Block = Note | TextTable | ForestPlot | SurvivalPlot | CalibrationPlot | DecisionCurve | BarChart | Listing
 
 
 class Caution(_Document):

@@ -9,12 +9,11 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
 
-Divergences: TypeAlias = NDArray[np.float64]
+type Divergences = NDArray[np.float64]
 """The Rényi divergences of a privacy loss, one for each of ORDERS."""
 
 ORDERS = np.array([*(1 + tenth / 10 for tenth in range(1, 100)), *range(12, 64), 80, 96, 128, 192, 256, 384, 512, 1024])
@@ -48,7 +47,7 @@ def divergences(rate: float, noise: float, steps: int) -> Divergences:
 
     `rate` is the sampling rate, above 0 and at most 1. `noise` is the noise multiplier, above 0.
     """
-    return steps * np.array([step_divergence(rate, noise, order) for order in ORDERS.tolist()])
+    return np.array([steps * step_divergence(rate, noise, order) for order in ORDERS.tolist()])
 
 
 def offsets(delta: float) -> Divergences:

@@ -9,13 +9,13 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext, algorithms, modes
 from numpy.typing import NDArray
 
-Shape: TypeAlias = int | Sequence[int]
+type Shape = int | Sequence[int]
 
 _BLOCK = 1 << 13
 """Number of normal values that are computed at a time, so that the intermediate arrays stay in the cache."""

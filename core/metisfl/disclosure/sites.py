@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import hashlib
 import math
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-_Floats: TypeAlias = NDArray[np.float64]
+type _Floats = NDArray[np.float64]
 
 PREFIX = "sites:"
 OWN_PREFIX = "own:"

@@ -17,14 +17,13 @@ basis.
 from __future__ import annotations
 
 import math
-from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.disclosure import values
 
-_Floats: TypeAlias = NDArray[np.float64]
+type _Floats = NDArray[np.float64]
 
 MAX_SUSPECTS = 64
 MAX_STEPS = 6

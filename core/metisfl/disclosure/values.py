@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.disclosure.counts import is_small
 
-_Floats: TypeAlias = NDArray[np.float64]
-_Counts: TypeAlias = NDArray[np.int64]
+type _Floats = NDArray[np.float64]
+type _Counts = NDArray[np.int64]
 
 CELLS = 128
 EDGES = np.sinh(np.linspace(-3, 3, CELLS - 1))

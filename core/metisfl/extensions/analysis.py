@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -15,10 +15,10 @@ from metisfl.disclosure.counts import is_small
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 
-Arrays: TypeAlias = Mapping[str, NDArray[Any]]
+type Arrays = Mapping[str, NDArray[Any]]
 """Totals by name: int64 for counts, float64 for other numbers."""
 
-Result: TypeAlias = AnalysisResult | dict[str, Any]
+type Result = AnalysisResult | dict[str, Any]
 """A user's analysis returns a dictionary of numbers, texts, lists and arrays."""
 
 

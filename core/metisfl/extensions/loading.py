@@ -5,14 +5,10 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from metisfl.extensions.interfaces import Aggregation, Extension, Selection
 from metisfl.spec.custom import CustomSpec
 from metisfl.user_code.entrypoints import ClassKind, CodeError, explain
-
-E = TypeVar("E", bound=Extension)
-T = TypeVar("T")
 
 AGGREGATION: ClassKind[Aggregation] = ClassKind(Aggregation, "metisfl.extensions.Aggregation", "rule", "controller")
 SELECTION: ClassKind[Selection] = ClassKind(Selection, "metisfl.extensions.Selection", "selection", "controller")
@@ -22,7 +18,7 @@ class ExtensionError(ValueError):
     """The user's rule or selection cannot be loaded, has failed, or has returned something unusable."""
 
 
-def load(kind: ClassKind[E], spec: CustomSpec) -> type[E]:
+def load[E: Extension](kind: ClassKind[E], spec: CustomSpec) -> type[E]:
     """Import the class of a rule or selection. Raises ExtensionError."""
     try:
         user_class = kind.load(spec.entrypoint)
@@ -36,7 +32,7 @@ def load(kind: ClassKind[E], spec: CustomSpec) -> type[E]:
     return user_class
 
 
-def call(instance: Extension, method: str, run: Callable[[], T]) -> T:
+def call[T](instance: Extension, method: str, run: Callable[[], T]) -> T:
     """Call `run`, which runs a method of the user's instance, and return its result.
 
     Raises ExtensionError if the method raises, or if it sets a new attribute, which would be lost after the round.

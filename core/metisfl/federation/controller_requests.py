@@ -34,5 +34,5 @@ def _age(federation: Mapping[str, Any], now: datetime) -> timedelta:
     text = federation.get("metadata", {}).get("annotations", {}).get(ANNOTATION, "")
     try:
         return now - datetime.fromisoformat(text)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return timedelta.max

@@ -10,7 +10,7 @@ import json
 import sqlite3
 from collections.abc import Iterator, Mapping
 from pathlib import PurePosixPath
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import urlsplit
 
 from metisfl.spec import Federation
@@ -28,7 +28,7 @@ from metisfl.spec.protocol import AsynchronousSpec, ProtocolType
 from metisfl.spec.topology import TopologyType
 from metisfl.text import listed
 
-FixedValues: TypeAlias = Mapping[str, Any]
+type FixedValues = Mapping[str, Any]
 """JSON values by their path below `spec`."""
 
 _WITHOUT_EFFECT_ON_TRAINING = ("managedBy", "existingClaim", "storage", "parent")

@@ -90,5 +90,5 @@ class GroupTerms(BaseModel):
         """The terms that were saved in a state directory; None if this release can read none there. Raises OSError."""
         try:
             return cls.model_validate_json((state_dir / _FILE).read_bytes())
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return None

@@ -12,7 +12,7 @@ import json
 from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
 from posixpath import dirname, join, normpath
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from metisfl.workspace import DIRECTORY as WORKSPACE
 
@@ -39,7 +39,7 @@ class Location(NamedTuple):
         return self.volume.partition(":")[0]
 
 
-Mounts: TypeAlias = Mapping[str, Location | None]
+type Mounts = Mapping[str, Location | None]
 """What a group's learners find in each folder that is mounted, including `/`. None: each learner has its own files."""
 
 OWN_MACHINES: Mounts = {"/": None}

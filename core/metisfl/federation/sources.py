@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping
 from functools import cached_property
 from itertools import accumulate
 from posixpath import isabs, normpath
-from typing import NamedTuple, Self, TypeAlias
+from typing import NamedTuple, Self
 
 from pydantic import BaseModel
 
@@ -55,7 +55,7 @@ _WHOLE = Block(0, 1)
 _MOST_COMMON_FOLDERS = 32
 """Limits the folders of other groups that a learner is told about. One group cannot have more mounts."""
 
-Division: TypeAlias = Mapping[str, Block | None]
+type Division = Mapping[str, Block | None]
 """Each group's partitions of its main source, by the group's name. None stands for those of the partition plan.
 
 A key such as `silo/data` is a group's name followed by a mounted folder that it divides in another way.

@@ -6,7 +6,6 @@ The sums of one label have shape (3 · BINS,): the examples in each bin, the sum
 from __future__ import annotations
 
 import math
-from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,7 +21,7 @@ It is not a pooled metric, so controllers of every release accept it.
 TOLERANCE = 0.01
 """The largest change of the calibration error that merging bins may cause without a warning."""
 
-_Sums: TypeAlias = NDArray[np.float64]
+type _Sums = NDArray[np.float64]
 _EDGES = np.linspace(0, 1, BINS + 1)[1:-1]
 
 

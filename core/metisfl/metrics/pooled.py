@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import reduce
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from metisfl.metrics import calibration, roc
 from metisfl.metrics.private import BINS, NOISY_COUNTS
 
-Sums: TypeAlias = NDArray[np.float64]
+type Sums = NDArray[np.float64]
 
 AUC = "auc"
 CALIBRATION = "calibration"

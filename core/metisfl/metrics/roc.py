@@ -63,7 +63,7 @@ def area_error(histograms: NDArray[np.float64]) -> float:
         # An example's placement is the share of the other class that has a lower score.
         placements = (other.cumsum() - other / 2) / other.sum()
         deviations = placements - own @ placements / own.sum()
-        variance += own @ deviations**2 / (own.sum() - 1) / own.sum()
+        variance += float(own @ deviations**2 / (own.sum() - 1) / own.sum())
     return float(np.sqrt(variance))
 
 

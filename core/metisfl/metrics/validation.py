@@ -21,17 +21,17 @@ import zlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, product
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.metrics import roc
 
-Floats: TypeAlias = NDArray[np.float64]
-ValidationSums: TypeAlias = Mapping[str, Floats]
-Shapes: TypeAlias = Mapping[str, Sequence[int]]
-Grouping: TypeAlias = Sequence[list[list[int]]]
+type Floats = NDArray[np.float64]
+type ValidationSums = Mapping[str, Floats]
+type Shapes = Mapping[str, Sequence[int]]
+type Grouping = Sequence[list[list[int]]]
 """For each category, its subgroups, each with the indices of its values."""
 
 MOMENTS, SCORES, RISKS = "moments", "scores", "risks"

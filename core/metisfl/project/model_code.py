@@ -45,5 +45,5 @@ def kept_settings(folder: Path) -> tuple[dict[str, str], str]:
         with regular_file(folder / CODE_FILE) as file:
             history = CodeHistory.model_validate_json(file.read(2 * MAX_BYTES))
         return history.copies[1].parameters[_SITE], min(history.digests_of(None), default="")
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return {}, ""

@@ -160,6 +160,6 @@ def _session_fields(roster: Roster) -> list[object]:
 def _is_signed(identity: bytes, signature: bytes, content: bytes) -> bool:
     try:
         Ed25519PublicKey.from_public_bytes(identity).verify(signature, content)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True

@@ -42,7 +42,7 @@ def decrypt(message: bytes, secret: bytes, session: str, sender: int, addressee:
     key = _derive(secret, f"shares/{sender}/{addressee}/{session}")
     try:
         return AESGCM(key).decrypt(message[:_NONCE_BYTES], message[_NONCE_BYTES:], None)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise SecureAggregationError(f"the shares from position {sender} to {addressee} cannot be decrypted") from None
 
 

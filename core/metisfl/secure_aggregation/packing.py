@@ -31,7 +31,7 @@ import secrets
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
@@ -41,7 +41,7 @@ from metisfl.arithmetic import ceil_div
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.masks import CHECK_WORDS, PER_BLOCK
 
-Shifts: TypeAlias = tuple[int, ...]
+type Shifts = tuple[int, ...]
 """For each trained tensor, from 0 to MAX_SHIFT, or WIDE. Empty if a session neither packs nor has check values."""
 
 WIDE = -1

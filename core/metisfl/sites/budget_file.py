@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import reduce
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
@@ -19,8 +19,6 @@ from metisfl.sites import record_files
 
 FILE = "privacy-budget.json"
 """The file in a learner's state directory that records what it has spent in each federation."""
-
-T = TypeVar("T")
 
 
 class RecordError(Exception):
@@ -126,7 +124,7 @@ def _account_json(account: Account) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value is not None}
 
 
-def read_checked(path: Path, name: str, parse: Callable[[Any], T]) -> T | None:
+def read_checked[T](path: Path, name: str, parse: Callable[[Any], T]) -> T | None:
     """Read a file from `write_checked`, verify its checksum, and convert the value under `name` with `parse`.
 
     Returns None if the file does not exist. Raises RecordError if it is damaged or cannot be read.

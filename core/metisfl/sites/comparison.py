@@ -89,7 +89,7 @@ class Comparison(OwnEvaluation):
         try:
             with regular_file(folder / COMPARISON_FILE) as file:
                 return cls.model_validate_json(file.read(_MAX_BYTES))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     def with_remark(self, remark: str) -> Self:

@@ -44,7 +44,7 @@ def paired_gains(state_dir: Path, version: int, baseline_round: int) -> dict[str
             np.load(folder / f"alone-{baseline_round}.npz") as other,
         ):
             together, alone = dict(one), dict(other)
-    except (OSError, ValueError, EOFError, zipfile.BadZipFile):
+    except OSError, ValueError, EOFError, zipfile.BadZipFile:
         return {}
     persons = together.pop("persons", None)
     return differences(together, alone, persons)

@@ -13,7 +13,7 @@ import socket
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from metisfl.host.durability import make_directory, sync
 from metisfl.host.files import PRIVATE, regular_file
@@ -23,7 +23,7 @@ from metisfl.variables import LearnerVariable
 FILE = "ledger.jsonl"
 """The name of the ledger in the learner's state directory."""
 
-Entry: TypeAlias = dict[str, Any]
+type Entry = dict[str, Any]
 
 _ANSWERS = ("update", "evaluation", "statistics", "sums")
 _SERVER_SECONDS = 120
@@ -149,7 +149,7 @@ def _parsed(line: bytes) -> Entry:
     """The entry in a line; empty if the line is not a JSON object."""
     try:
         entry = json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return entry if isinstance(entry, dict) else {}
 

@@ -83,7 +83,7 @@ def read_outcome(file: Path) -> tuple[JoinOutcome, str] | None:
         outcome = JoinOutcome(document["outcome"])
         message = str(document["message"]).encode(errors="replace").decode()
         return outcome, message
-    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+    except OSError, ValueError, KeyError, TypeError, RecursionError:
         return None
 
 

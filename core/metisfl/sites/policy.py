@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, Field
 
@@ -35,7 +35,6 @@ from metisfl.spec.table import Text, comparable
 
 KIND = "SitePolicy"
 
-_Object = TypeVar("_Object", bound=SpecModel)
 _Count = Annotated[int, Field(ge=0, le=1_000_000_000)]
 _Values = Annotated[list[ParameterValue], Field(max_length=1000)]
 
@@ -335,7 +334,7 @@ def read_policy_file(path: Path) -> PolicyFile:
     return read_object(path, PolicyFile, KIND, "site policy")
 
 
-def read_object(path: Path, model: type[_Object], kind: str, what: str) -> _Object:
+def read_object[Object: SpecModel](path: Path, model: type[Object], kind: str, what: str) -> Object:
     """Read a YAML file that must hold exactly one object of this `kind`, and validate it as `model`.
 
     `what` is the name of such an object in messages. Raises SpecError.

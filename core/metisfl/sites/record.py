@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, get_args
+from typing import TYPE_CHECKING, Any, Literal, get_args
 
 from metisfl.differential_privacy.accountant import Divergences
 from metisfl.sites import budget_file, ledger
@@ -26,7 +26,7 @@ from metisfl.variables import LearnerVariable
 if TYPE_CHECKING:
     from metisfl.sites.policy import PolicySpec
 
-Counted: TypeAlias = Literal["trainings", "evaluations", "statistics", "sums"]
+Counted = Literal["trainings", "evaluations", "statistics", "sums"]
 
 NOUNS: Mapping[Counted, str] = {
     "trainings": "trainings",

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import numpy as np
 
@@ -22,7 +22,7 @@ from metisfl.sites.budget_file import RecordError, read_checked, write_checked
 from metisfl.sites.record import Record
 from metisfl.sites.row_sets import RowSet, Snapshot
 
-Outcome: TypeAlias = Literal["answered", "refused", "allowed"]
+type Outcome = Literal["answered", "refused", "allowed"]
 
 INDEX = "index.json"
 KEY_BYTES = 32

@@ -13,14 +13,14 @@ import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import NDArray
 
-Ids: TypeAlias = NDArray[np.uint64]
-RowSet: TypeAlias = NDArray[np.bool_]
+type Ids = NDArray[np.uint64]
+type RowSet = NDArray[np.bool_]
 """For each row of a table, whether it is in the set."""
 
 TABLE = "the table"

@@ -14,7 +14,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import cached_property, lru_cache
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from pydantic import Field, StringConstraints, ValidationError
 
@@ -29,7 +29,6 @@ MAX_OPERATIONS = 2000
 """The most operations in all derived columns together. A site keeps the rows of each condition in memory."""
 
 Expression = Annotated[str, StringConstraints(min_length=1, max_length=MAX_LENGTH)]
-_Model = TypeVar("_Model", bound=SpecModel)
 
 MAX_SUBGROUPS = 50
 """The most values of all columns in `table.subgroups`. The sums of more would not fit into a message."""
@@ -428,7 +427,7 @@ def _field_error(field: str, problem: object) -> BrokenConstraintsError:
     return BrokenConstraintsError([f"spec.{field}: {problem}"])
 
 
-def _validated(model: type[_Model], field: str, fields: Mapping[str, Any]) -> _Model:
+def _validated[Model: SpecModel](model: type[Model], field: str, fields: Mapping[str, Any]) -> Model:
     """Validate `fields` as `model`. Raises BrokenConstraintsError, which blames the field `field` of the spec."""
     try:
         return model.model_validate(fields)

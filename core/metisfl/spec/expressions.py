@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from functools import cached_property
 from itertools import pairwise
-from typing import NamedTuple, NoReturn, TypeAlias
+from typing import NamedTuple, NoReturn
 
 from metisfl.text import listed
 
@@ -50,7 +50,7 @@ _TOKENS = re.compile(r"""'[^'\\]*'|"[^"\\]*"|`[^`]+`|[`#\\]|(?<![\w.])\d+(\.\d*)
 """Matches texts, names in backticks, and what is refused before Python's parser sees it."""
 
 
-_Values: TypeAlias = frozenset[tuple[str, str]]
+type _Values = frozenset[tuple[str, str]]
 """Pairs of a category's name and one of its values."""
 
 
@@ -158,7 +158,7 @@ class _Parser:
             self.root = ast.parse(self._code, mode="eval").body
         except SyntaxError as error:
             raise self._syntax_error(error) from None
-        except (RecursionError, MemoryError):
+        except RecursionError, MemoryError:
             raise ExpressionError(self._text, 0, f"an expression may be nested {MAX_DEPTH} levels deep") from None
         self._check_depth()
 

@@ -6,7 +6,7 @@ import math
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from metisfl.spec.table import ColumnSpec
 
@@ -32,7 +32,7 @@ class Factor(NamedTuple):
         return len(values) - 1 if values else 1
 
 
-Factors: TypeAlias = tuple[Factor, ...]
+type Factors = tuple[Factor, ...]
 
 
 def factors_of(term: str, names: Collection[str]) -> Factors:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import Annotated, Any, Self, TypeAlias
+from typing import Annotated, Any, Self
 
 import numpy as np
 from numpy.typing import NDArray
@@ -17,7 +17,7 @@ from metisfl.tables.threads import in_threads
 from metisfl.text import listed
 from metisfl.wire.input_names import NameList
 
-Columns: TypeAlias = Mapping[str, NDArray[Any]]
+type Columns = Mapping[str, NDArray[Any]]
 """Arrays of equal length, by their declared names. Numbers are float64, and NaN where they are missing. Categories are
 indices into their declared values, and -1 where they are missing. `date_parts` describes dates. Texts are
 Python strings, and empty where they are missing."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from functools import partial
 from itertools import compress, islice
-from typing import Annotated, Literal, Self, TypeAlias
+from typing import Annotated, Any, Literal, Self
 
 import numpy as np
 from numpy.typing import NDArray
@@ -90,7 +90,7 @@ class _Question(BaseModel):
     def to_json(self) -> str:
         return self.model_dump_json(exclude_none=True)
 
-    def _values(self, counted: Counted, column: str) -> NDArray[np.float64]:
+    def _values(self, counted: Counted, column: str) -> NDArray[Any]:
         values = counted.values(column)
         return values if self.asks(column) else values[:0]
 
@@ -370,7 +370,7 @@ class Ranges(_Question):
         return [(name, np.linspace(*bounds, _PARTS + 1)) for name, ranges in self.ranges.items() for bounds in ranges]
 
 
-Question: TypeAlias = Annotated[
+Question = Annotated[
     Presence
     | ValuePresence
     | RowsOfPersons

@@ -6,12 +6,8 @@ import os
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from typing import TypeVar
 
 from metisfl.host.platforms import usable_processors
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 LEAST_ROWS = 200_000
 """The fewest rows for which threads are used. With fewer, they mostly wait for the interpreter's lock."""
@@ -36,7 +32,7 @@ def _threads() -> int:
     return min(limit, usable_processors(), _MOST_THREADS)
 
 
-def in_threads(function: Callable[[T], R], items: Iterable[T], rows: int) -> Generator[R, None, None]:
+def in_threads[T, R](function: Callable[[T], R], items: Iterable[T], rows: int) -> Generator[R]:
     """Apply `function` to the items like `map`, in threads if the table has enough `rows`.
 
     Results and exceptions come in the order of the items.

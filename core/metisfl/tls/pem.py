@@ -148,6 +148,6 @@ def flaw(chain: Sequence[x509.Certificate], roots: Iterable[x509.Certificate], n
 def issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, ValueError, TypeError):
+    except InvalidSignature, ValueError, TypeError:
         return False
     return True

@@ -108,7 +108,7 @@ def _imported_names(source: bytes, package: list[str]) -> Iterator[str]:
     """Yield the names that the source imports and that may be modules. Code that cannot be parsed yields nothing."""
     try:
         tree = ast.parse(source)
-    except (SyntaxError, ValueError, RecursionError):
+    except SyntaxError, ValueError, RecursionError:
         return
     for node in ast.walk(tree):
         match node:

@@ -28,7 +28,7 @@ import struct
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import Generic, Self, TypeAlias, TypeVar
+from typing import Self
 
 import numpy as np
 import xxhash
@@ -38,8 +38,6 @@ from numpy.typing import ArrayLike
 from metisfl.proto.v1 import controller_pb2, model_pb2
 from metisfl.wire.compression import CompressionError, Zstd, unpack
 from metisfl.wire.limits import CHUNK_BYTES
-
-M = TypeVar("M", controller_pb2.UploadRequest, controller_pb2.DownloadResponse)
 
 # In protobuf, a field's tag is its number, followed by three bits for its wire type.
 _VARINT = 0
@@ -118,7 +116,7 @@ class PackedChunk:
         return _verified(ChunkFrame(self.section, self.offset, data, self.checksum, len(self.data), verified=False))
 
 
-Chunk: TypeAlias = ChunkFrame | PackedChunk
+Chunk = ChunkFrame | PackedChunk
 
 
 def checksum(data: bytes | memoryview) -> int:
@@ -173,7 +171,9 @@ def encode_section(section: int, content: memoryview, start: int = 0, packer: Zs
         yield encode_chunk(section, offset, content[offset : offset + CHUNK_BYTES], packer)
 
 
-def decoder(message: type[M], *, verify: bool = True) -> Callable[[bytes | memoryview], M | Chunk | FrameError]:
+def decoder[M: (controller_pb2.UploadRequest, controller_pb2.DownloadResponse)](
+    message: type[M], *, verify: bool = True
+) -> Callable[[bytes | memoryview], M | Chunk | FrameError]:
     """A deserialiser for a stream message. It returns a ChunkFrame or PackedChunk for chunks, the protobuf message for
     others, and a FrameError for invalid bytes and, with `verify`, for chunks with a wrong checksum."""
 
@@ -212,7 +212,7 @@ def attachment(field: int, messages: Iterable[bytes]) -> list[bytes]:
     return pieces
 
 
-class Attached(Generic[M]):
+class Attached[M: (controller_pb2.UploadRequest, controller_pb2.DownloadResponse)]:
     """The messages of a transfer that are attached to another message, as if they arrived on a stream."""
 
     def __init__(self, message: type[M], attached: Iterable[bytes | memoryview], *, verify: bool = True) -> None:
@@ -300,7 +300,7 @@ def _read_chunk(wire: memoryview) -> Chunk | None:
             else:
                 return None
         payload_size, payload_start = _read_varint(wire, position + 1)
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         return None
 
     if not payload_start + payload_size == end == len(wire):

@@ -67,7 +67,7 @@ class ValidationQuestion:
             if any(shapes_of(sums).get(name) != shape for name, shape in self.shapes.items()):
                 raise ValueError("this learner has not offered these sums")
             wide = tuple(round(value * _ONE) for name in self._wide for value in sums[name].ravel().tolist())
-        except (IndexError, TypeError, OverflowError):
+        except IndexError, TypeError, OverflowError:
             raise ValueError("this learner cannot add these sums") from None
         counts = np.concatenate([[], *(sums[name].ravel() for name in self._counted)])
         return Summands(wide, counts.astype(np.int64))

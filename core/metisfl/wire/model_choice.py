@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Literal, NamedTuple, TypeAlias, TypeVar
+from typing import Literal, NamedTuple
 
 from metisfl.text import listed
 from metisfl.wire.limits import GLOBAL_MODEL
 
-T = TypeVar("T")
-
-WantedVersion: TypeAlias = int | Literal["final", "best", "result"]
+type WantedVersion = int | Literal["final", "best", "result"]
 """Until a run has a final version, "final" stands for its newest one."""
 
 
@@ -51,7 +49,7 @@ class ModelChoiceError(ValueError):
     """The user has to name one of a version's models, or has named one that it lacks."""
 
 
-def choose_model(wanted: str | None, models: Mapping[str, T], option: str = "--model") -> T:
+def choose_model[T](wanted: str | None, models: Mapping[str, T], option: str = "--model") -> T:
     """Return the model of a version that a user has asked for with `option`. Raises ModelChoiceError.
 
     `models` has all models of the version by name. If there are named ones, its metrics describe those, and the global

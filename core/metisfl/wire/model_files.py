@@ -123,7 +123,7 @@ def _has_personal_tensors(folder: Path) -> bool:
     """Return whether the summary in the output folder of a run says that the model has personal tensors."""
     try:
         return bool(json.loads((folder / "summary.json").read_bytes())["document"]["hasPersonalTensors"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return False
 
 
@@ -223,7 +223,7 @@ def _metadata_in(file: BinaryIO) -> Mapping[str, str]:
     try:
         file.seek(0)
         return read_header(file).metadata or {}
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return {}
     finally:
         file.seek(0)

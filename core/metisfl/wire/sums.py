@@ -66,7 +66,7 @@ class Summands:
         counts = total[shape.wide * PIECES :]
         if np.abs(pieces).max(initial=0) > contributors << PIECE_BITS or not _are_counts(counts):
             raise SumError("the sum is out of range: a mask was left over, or the counts are too large")
-        wide = (sum(map(lshift, number, _SHIFTS)) for number in pieces.reshape(-1, PIECES).tolist())
+        wide = (sum(map(lshift, number, _SHIFTS, strict=True)) for number in pieces.reshape(-1, PIECES).tolist())
         return cls(tuple(wide), counts)
 
     @classmethod

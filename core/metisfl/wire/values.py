@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -13,7 +13,7 @@ from metisfl.wire.layout import numpy_dtype
 from metisfl.wire.limits import MAX_DIMENSIONS, MAX_TENSOR_NAME, MAX_VALUES, MAX_VALUES_BYTES
 from metisfl.wire.tensor_files import DTYPES
 
-Values: TypeAlias = Mapping[str, Any]
+type Values = Mapping[str, Any]
 """Names to arrays, numbers and texts. Lists of numbers and tensors on the CPU arrive as NumPy arrays."""
 
 _UNSIGNED = ("uint16", "uint32", "uint64")

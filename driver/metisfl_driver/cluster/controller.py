@@ -211,7 +211,7 @@ def content(secret: Json, key: str) -> str:
     encoded = (secret.get("data") or {}).get(key, "")
     try:
         return base64.b64decode(encoded, validate=True).decode()
-    except (binascii.Error, UnicodeDecodeError):
+    except binascii.Error, UnicodeDecodeError:
         return ""
 
 

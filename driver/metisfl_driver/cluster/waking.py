@@ -92,5 +92,5 @@ def _server_time(cluster: Cluster) -> datetime:
     try:
         with cluster.stream("/version") as response:
             return parsedate_to_datetime(response.headers["Date"])
-    except (RefusedError, KeyError, ValueError):
+    except RefusedError, KeyError, ValueError:
         return datetime.now(UTC)

@@ -495,5 +495,5 @@ def _endpoints(file: Path) -> Endpoints | None:
     try:
         document = json.loads(file.read_text(encoding="utf-8"))
         return Endpoints(grpc=document["grpc"], http=document["http"])
-    except (FileNotFoundError, ValueError, KeyError):
+    except FileNotFoundError, ValueError, KeyError:
         return None

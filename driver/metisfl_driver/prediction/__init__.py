@@ -12,9 +12,8 @@ process, which `process` controls and `child` implements.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeAlias
 
-Notify: TypeAlias = Callable[[str], None]
+type Notify = Callable[[str], None]
 """A function that shows a line to the user."""
 
 

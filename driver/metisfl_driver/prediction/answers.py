@@ -117,7 +117,7 @@ class Answers:
 
     def _batches(
         self, data: GivenData, threshold: float | None, *, labelled: bool, scoring: Scoring | None = None
-    ) -> Generator[Batch, None, None]:
+    ) -> Generator[Batch]:
         """Yield the model's batches. Raises PredictionError if there are none, or if the threshold does not fit."""
         classes = self.model.classes
         if threshold is not None and not 0 <= threshold <= 1:

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -63,7 +63,7 @@ class Texts:
     texts: Sequence[str]
 
 
-GivenData: TypeAlias = "GivenPath | list[GivenPath] | Sheet | Examples | Texts | None"
+type GivenData = "GivenPath | list[GivenPath] | Sheet | Examples | Texts | None"
 """None stands for data of a type that no model reads."""
 
 

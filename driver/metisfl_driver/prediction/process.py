@@ -147,7 +147,7 @@ class ModelProcess:
         assert self._child.stdout is not None
         try:
             kind, content = json.loads(receive(self._child.stdout))
-        except (EOFError, ValueError, TypeError):
+        except EOFError, ValueError, TypeError:
             status = end_child(self._child, _STOP_SECONDS)
             summary = f"the process that runs the model's code {ending_of(status or 0)}"
             last_lines = take_text(self._printed).splitlines()[-_SHOWN_LINES:]

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from rich.console import Console
 
@@ -36,8 +36,6 @@ from metisfl_driver.runs.interface import Run
 
 if TYPE_CHECKING:
     from metisfl_reports.publication import Publication
-
-T = TypeVar("T")
 
 
 class ClusterRun(Run):
@@ -92,7 +90,7 @@ class ClusterRun(Run):
         cluster, name = self.cluster, self.name
         unread: list[str] = []
 
-        def read_or_default(what: str, read: Callable[[], T], otherwise: T) -> T:
+        def read_or_default[T](what: str, read: Callable[[], T], otherwise: T) -> T:
             try:
                 return read()
             except ClusterError as error:

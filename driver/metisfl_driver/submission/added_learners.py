@@ -22,7 +22,7 @@ def check_added_learners(cluster: Cluster, earlier: Json, edited: Json) -> None:
         name = claim_name(after.metadata.name, after)
         claim = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/persistentvolumeclaims/{name}")
         plan = stored_plan(claim["metadata"].get("annotations", {}).get(PLAN_ANNOTATION, ""))
-    except (RefusedError, PlanError, SpecError):
+    except RefusedError, PlanError, SpecError:
         return
 
     sizes_before = {group.name: group.size for group in before.spec.training_groups}

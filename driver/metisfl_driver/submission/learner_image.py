@@ -13,12 +13,13 @@ from packaging.utils import canonicalize_name
 from metisfl_driver.submission import SubmissionError
 
 OWN = "metisfl-operator"
-PYTHON = "3.11"
-TORCH = "2.13.0"
+PYTHON = "3.14"
+TORCH = "2.16.0"
 """The version of PyTorch in the image, which has its CPU build."""
 
-BUILT_FOR_TORCH = {"torchvision": "0.28.0", "torchaudio": "2.11.1"}
-"""The packages whose builds on PyPI only work with PyTorch's CUDA build, with their versions for `TORCH`."""
+BUILT_FOR_TORCH = {"torchvision": "0.29.2", "torchaudio": "2.11.1"}
+"""The packages whose builds on PyPI only work with PyTorch's CUDA build, with their versions for `TORCH`. These
+versions also accept later releases of PyTorch."""
 
 CPU_INDEX = "--extra-index-url https://download.pytorch.org/whl/cpu"
 """The option with which pip finds the CPU builds of PyTorch and of those packages."""

@@ -134,7 +134,7 @@ def _project_name(folder: Path) -> str | None:
     """Return the project's name in the folder's pyproject.toml, or None if it cannot be read."""
     try:
         return str(tomllib.loads(read_text(folder / "pyproject.toml", _MAX_BYTES))["project"]["name"])
-    except (OSError, TextError, ValueError, KeyError, TypeError):
+    except OSError, TextError, ValueError, KeyError, TypeError:
         return None
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from types import MappingProxyType
-from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,7 +12,7 @@ from metisfl.wire.layout import is_float
 from metisfl_learner.learner import Array, Weights
 from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
 
-Gradient: TypeAlias = Callable[[Weights, Array], Mapping[str, Array]]
+type Gradient = Callable[[Weights, Array], Mapping[str, Array]]
 """A function that takes weights and row indices, and returns the gradient of those rows' mean loss.
 
 It may leave out tensors that have no gradient.

@@ -98,6 +98,6 @@ def _vocabulary(tokenizer: Any) -> list[str]:
         return []
     try:
         ids = tokenizer.get_vocab()
-    except (NotImplementedError, TypeError):  # Some have no vocabulary, or a method of this name with another meaning.
+    except NotImplementedError, TypeError:  # Some have no vocabulary, or a method of this name with another meaning.
         return []
     return sorted(ids, key=lambda token: (ids[token], token)) if isinstance(ids, Mapping) else []

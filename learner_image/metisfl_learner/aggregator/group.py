@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import TypeVar
 
 from metisfl.api import FederationDocument, FederationState
 from metisfl.api.client import ControllerClient
@@ -19,8 +18,6 @@ from metisfl_learner.aggregator.group_controller import as_file, read_model
 from metisfl_learner.aggregator.warnings import forward_warnings
 from metisfl_learner.learner import LearnerContext, Progress, TaskCancelled, Weights
 from metisfl_learner.user_code.checks import DivergedError, OutOfBudgetError
-
-T = TypeVar("T")
 
 POLLING = Backoff(0.01, 0.25, factor=1.2)
 """The intervals between requests. They are short at first, so that short rounds are not prolonged."""
@@ -133,7 +130,7 @@ class Group:
         request = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=message)
         self.call(lambda: self.controller.end(request))
 
-    def call(self, request: Callable[[], T], progress: Progress | None = None) -> T:
+    def call[T](self, request: Callable[[], T], progress: Progress | None = None) -> T:
         """Repeat a request to the controller until it responds. Raises TaskCancelled if `progress` is cancelled."""
         deadline = time.monotonic() + SILENT_SECONDS
         retries = itertools.count()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from metisfl.disclosure import sites
 from metisfl.spec.derived import read_table, recipe_of
@@ -16,8 +15,6 @@ from metisfl_analyses.sums import Census, CensusOf, Sizes, read_asked
 from metisfl_learner.aggregator.group import Group, GroupError
 from metisfl_learner.aggregator.warnings import forward_warnings
 from metisfl_learner.tables.contribution import StatisticsNeeded
-
-T = TypeVar("T")
 
 
 def pass_statistics(group: Group) -> None:
@@ -62,7 +59,7 @@ class _GroupSums:
     def _forward_warnings(self) -> None:
         forward_warnings(self._call(self._group.controller.federation).warnings, self._group.context.warnings)
 
-    def _call(self, request: Callable[[], T]) -> T:
+    def _call[T](self, request: Callable[[], T]) -> T:
         """Send a request to the group. A GroupError is raised as ValueError, whose message is sent to the parent."""
         try:
             return self._group.call(request)

@@ -133,7 +133,7 @@ def _constructor_line(learner: Learner) -> str:
     constructor = type(learner).__init__
     try:
         lines, first_line_number = inspect.getsourcelines(constructor)
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return ""
     index = next((index for index, line in enumerate(lines) if ".__init__(" in line), 0)
     return _quote_line(inspect.getfile(constructor), first_line_number + index, lines[index])

@@ -214,7 +214,7 @@ class CertificateStore:
             pem = (self._folder / _IDENTITY_FILE).read_bytes()
             pair = KeyPair(certificates_pem(read_certificates(pem)), key_pem(read_key(pem)))
             found = LearnerCertificate.of(pair)
-        except (OSError, PemError, IdentityError):
+        except OSError, PemError, IdentityError:
             return None
         wanted = LearnerIdentity(
             self.trust.identity.federation,

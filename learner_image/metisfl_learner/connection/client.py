@@ -81,7 +81,7 @@ class SumStream:
         try:
             async with asyncio.timeout(WRITE_SECONDS):
                 await asyncio.shield(self._call.write(message))
-        except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except grpc.aio.AioRpcError, asyncio.InvalidStateError:
             return
         except TimeoutError:
             raise StreamClosedError("the controller accepts no messages") from None

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import grpc
 import grpc.aio
@@ -18,8 +17,6 @@ from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.connection.transfers import Incoming, TransferError
 from metisfl_learner.updates.results import Result
-
-T = TypeVar("T")
 
 # Transfers that failed with these codes will not succeed later. A lost lease and a lost connection are not included.
 _PERMANENT = REFUSALS | {grpc.StatusCode.NOT_FOUND, grpc.StatusCode.OUT_OF_RANGE, grpc.StatusCode.ALREADY_EXISTS}
@@ -58,7 +55,7 @@ class PersistentTransfers:
 
         return await self._retry(f"upload of task {result.task_id}", attempt, log)
 
-    async def _retry(self, what: str, attempt: Callable[[str], Awaitable[T]], log: ContextLogger) -> T:
+    async def _retry[T](self, what: str, attempt: Callable[[str], Awaitable[T]], log: ContextLogger) -> T:
         retries = Retries(give_up_after=math.inf)
         while True:
             lease = await self._lease.current()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
-from typing import Any, BinaryIO, Protocol, TypeVar
+from typing import Any, BinaryIO, Protocol
 
 import grpc.aio
 
@@ -22,8 +22,6 @@ from metisfl.wire.unsent import FrozenSection
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.updates.encoder import Content
 from metisfl_learner.updates.results import ReceivedModel
-
-T = TypeVar("T")
 
 STALL_SECONDS = 60.0
 """Time limit for sending or receiving one message of a stream."""
@@ -57,7 +55,7 @@ class ReusableStream:
         self._open = open_stream
         self._idle: Any = None
 
-    async def transfer(self, run: Callable[[Any], Awaitable[T]]) -> T:
+    async def transfer[T](self, run: Callable[[Any], Awaitable[T]]) -> T:
         """Run a transfer on the stream. If it raises, the stream is closed."""
         call = self._idle
         self._idle = None
@@ -67,7 +65,7 @@ class ReusableStream:
                 return await self._transfer_on(call, run)
         return await self._transfer_on(self._open(), run)
 
-    async def _transfer_on(self, call: Any, run: Callable[[Any], Awaitable[T]]) -> T:
+    async def _transfer_on[T](self, call: Any, run: Callable[[Any], Awaitable[T]]) -> T:
         try:
             result = await run(call)
         except BaseException:
@@ -371,13 +369,13 @@ def _granted(reply: pb.UploadResponse, content: Content) -> list[int]:
     if (
         reply.WhichOneof("reply") != "grant"
         or len(offsets) != len(sizes)
-        or not all(map(frames.is_border, offsets, sizes))
+        or not all(map(frames.is_border, offsets, sizes, strict=False))
     ):
         raise TransferError("the controller answered an upload with neither a receipt nor a usable grant")
     return offsets
 
 
-async def _next(messages: AsyncIterator[T], seconds: float | None) -> T:
+async def _next[T](messages: AsyncIterator[T], seconds: float | None) -> T:
     try:
         async with asyncio.timeout(seconds):
             return await anext(messages)
@@ -396,7 +394,7 @@ async def _ended(messages: AsyncIterator[Any]) -> None:
         await _next(messages, END_SECONDS)
 
 
-async def _within(seconds: float, awaitable: Awaitable[T], complaint: str) -> T:
+async def _within[T](seconds: float, awaitable: Awaitable[T], complaint: str) -> T:
     try:
         async with asyncio.timeout(seconds):
             return await awaitable

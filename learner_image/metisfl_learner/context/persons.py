@@ -149,7 +149,7 @@ def _digest(x: Any) -> bytes | None:
     """Return the SHA-256 digest of `x` as a float32 array, or None if it cannot be converted to one."""
     try:
         return hashlib.sha256(np.ascontiguousarray(x, np.float32).data).digest()
-    except (TypeError, ValueError, RuntimeError):  # a sparse matrix or a tensor on a GPU, for example
+    except TypeError, ValueError, RuntimeError:  # a sparse matrix or a tensor on a GPU, for example
         return None
 
 

@@ -49,7 +49,7 @@ def perceptual_hash(file: Path) -> str:
             # A JPEG file is decoded several times faster at a reduced size.
             is_reduced = opened.draft("L", (2 * _LEAST_PIXELS, 2 * _LEAST_PIXELS))
             image = ImageOps.exif_transpose(opened) if is_reduced else read_image(file)
-    except (OSError, ValueError, SyntaxError, Image.DecompressionBombError):
+    except OSError, ValueError, SyntaxError, Image.DecompressionBombError:
         return ""  # The learner's own function may be able to load the file, and reports it otherwise.
     thumbnail = np.asarray(image.convert("L").resize((_THUMBNAIL_PIXELS, _THUMBNAIL_PIXELS), Image.Resampling.LANCZOS))
     if min(image.size) < _LEAST_PIXELS or thumbnail.std() < _LEAST_CONTRAST:

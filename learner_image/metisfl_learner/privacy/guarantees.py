@@ -92,7 +92,7 @@ class Guarantees:
                 masked_metrics=bool(stored.masked_metrics),
                 colluders=int(stored.colluders),
             )
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return cls()
         except (OSError, ValueError, TypeError) as error:
             raise FatalError(

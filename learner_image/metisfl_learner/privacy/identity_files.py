@@ -37,7 +37,7 @@ def _private_key(file: Path) -> Ed25519PrivateKey:
         raise _error(file, f"cannot be read: {error.strerror or error}") from error
     except TypeError:
         raise _error(file, f"the key needs a passphrase, which nobody can enter here; {_MAKE}") from None
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise _error(file, f"this is no private key in OpenSSH's format; {_MAKE}") from None
     if not isinstance(key, Ed25519PrivateKey):
         raise _error(file, f"the key is of another type than ed25519; {_MAKE}")
@@ -56,7 +56,7 @@ def _public_keys(file: Path) -> frozenset[bytes]:
             continue
         try:
             key = load_ssh_public_key(line.encode())
-        except (ValueError, UnsupportedAlgorithm):
+        except ValueError, UnsupportedAlgorithm:
             key = None
         if not isinstance(key, Ed25519PublicKey):
             raise _error(file, f"line {number} is no public key such as `ssh-ed25519 AAAA… hospital-a`")

@@ -81,7 +81,7 @@ class NoisyAnswers:
                 answer=lambda: [units, *with_noise(values, noise * sensitivity * SCALE)],
                 known=known_divergences,
             )
-        except (BudgetSpentError, OutOfBudgetError):
+        except BudgetSpentError, OutOfBudgetError:
             raise SumError("the privacy budget does not allow these statistics") from None
         return Summands(tuple(noisy_values), exact.counts)
 
@@ -92,7 +92,7 @@ class NoisyAnswers:
             noise = metrics_noise(self._privacy.epsilon, self._privacy.delta, self._privacy.private_evaluations)
             cost = NoisyAnswer(multiplier=noise, held_out=True)
             counts = self._answer_once(model.data, cost, lambda: with_noise(histogram(), noise * SCALE))
-        except (BudgetSpentError, OutOfBudgetError):
+        except BudgetSpentError, OutOfBudgetError:
             return None
         variances = [noise**2] * len(counts)
         return pb.MetricSums(name=NOISY_COUNTS, values=[*np.divide(counts, SCALE), *variances])

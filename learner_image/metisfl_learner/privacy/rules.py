@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from metisfl.differential_privacy.accountant import epsilon_of
 from metisfl.differential_privacy.budget import BudgetSpentError
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from metisfl.spec.table import TableSpec
 
 _ANY_VALUE = "*"
-_Figure = TypeVar("_Figure", model_pb2.Metric, pb.MetricSums)
 
 
 class PolicyError(FatalError):
@@ -473,7 +472,7 @@ def withhold_metrics(
     `examples` is the number behind a metric that does not have its own.
     """
 
-    def drop(metrics: MutableSequence[_Figure]) -> None:
+    def drop[Figure: (model_pb2.Metric, pb.MetricSums)](metrics: MutableSequence[Figure]) -> None:
         for index, metric in reversed(list(enumerate(metrics))):
             if not allows(metric.name):
                 del metrics[index]
@@ -488,7 +487,7 @@ def withhold_metrics(
     message.undefined_metrics[:] = [name for name in message.undefined_metrics if examples >= least and allows(name)]
 
 
-def _fewest_examples(metric: _Figure, examples: int) -> int:
+def _fewest_examples[Figure: (model_pb2.Metric, pb.MetricSums)](metric: Figure, examples: int) -> int:
     """Return the number of examples behind a metric. The sums of Dice show each class, so its rarest one decides."""
     examples = min(metric.examples or examples, examples)
     if isinstance(metric, pb.MetricSums) and metric.name == DICE:

@@ -28,7 +28,7 @@ from dataclasses import asdict, dataclass, field, fields
 from enum import StrEnum
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import xxhash
@@ -43,7 +43,7 @@ from metisfl.wire.values import Values, decode_values, encode_values
 from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.learner import Array, PartitionPlace, Weights
 
-Message: TypeAlias = dict[str, Any]
+type Message = dict[str, Any]
 
 PROTOCOL = 1
 """The version of the exchange. The script may run in another environment, with another release."""

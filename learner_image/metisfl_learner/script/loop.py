@@ -15,7 +15,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from itertools import count
 from numbers import Integral
-from typing import Any, Literal, Self, TypeAlias, get_args
+from typing import Any, Literal, Self, get_args
 
 import numpy as np
 
@@ -51,8 +51,8 @@ from metisfl_learner.script.models import ScriptModel, complete, model_of, place
 from metisfl_learner.script.names import ScriptNames
 from metisfl_learner.script.progress import OWN_PROGRESS, Pass
 
-Evaluate: TypeAlias = Callable[[], Mapping[str, Any] | Evaluation]
-Version: TypeAlias = Literal["final", "result"]
+type Evaluate = Callable[[], Mapping[str, Any] | Evaluation]
+Version = Literal["final", "result"]
 
 ORPHAN_SECONDS = 300.0
 """A script ends if its learner has shown no sign of life for this long, for example because its machine is down."""
@@ -177,7 +177,7 @@ class Loop:
         batch_size: int | None,
         smallest_batch: int | None = None,
         not_trainable: Collection[str] = (),
-    ) -> Generator[Epoch, None, None]:
+    ) -> Generator[Epoch]:
         """Describe the model to the learner, and yield the epochs of all rounds, as `script.rounds` documents. If steps
         continue over the ends of epochs, `smallest_batch` is the size of an epoch's last step."""
         complete(trained, self._evaluate)
@@ -404,7 +404,7 @@ def _checked_count(name: str, value: Any, least: int = 0) -> int:
 def _numbers(metrics: Any) -> dict[str, float]:
     try:
         return {str(name): float(value) for name, value in metrics.items()}
-    except (AttributeError, TypeError, ValueError, RuntimeError):
+    except AttributeError, TypeError, ValueError, RuntimeError:
         # The original message may quote a value.
         raise TypeError('metrics must be a dictionary of numbers, such as {"loss": 0.3}') from None
 
@@ -425,7 +425,7 @@ def _optional_evaluation(result: Any) -> Message:
     """Convert like `_evaluation`, but accept any result, because only rank 0 has to return metrics."""
     try:
         return _evaluation(result)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return {}
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 from metisfl.wire.input_names import InputNames
 from metisfl_learner.script.models import ScriptModel
 
-GivenNames: TypeAlias = Mapping[str, Iterable[Any]] | None
+type GivenNames = Mapping[str, Iterable[Any]] | None
 """The argument `input_names` of `script.rounds`."""
 
 

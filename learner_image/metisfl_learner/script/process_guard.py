@@ -123,7 +123,7 @@ def _slurm(*command: str) -> str:
     variables["SLURM_TIME_FORMAT"] = "%s"
     try:
         done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=GRACE_SECONDS, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     return done.stdout
 

@@ -7,7 +7,6 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TypeAlias, TypeVar
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
@@ -33,8 +32,6 @@ from metisfl_learner.tasks.steps import TaskSteps
 from metisfl_learner.updates.results import ReceivedModel, Result
 from metisfl_learner.user_code.frozen import FederationCopy
 from metisfl_learner.user_code.worker import Worker
-
-T = TypeVar("T")
 
 
 @dataclass(eq=False)
@@ -80,7 +77,7 @@ class RunningTask:
         self.set_activity(activity, lambda: progress.fraction)
 
 
-Handler: TypeAlias = Callable[[RunningTask], Awaitable[Result | None]]
+type Handler = Callable[[RunningTask], Awaitable[Result | None]]
 
 
 class TaskHandlers:
@@ -259,7 +256,7 @@ class TaskHandlers:
         running.set_activity(pb.ACTIVITY_DOWNLOADING, lambda: fraction_of(into))
         await self._transfers.download(into, running.steps.log)
 
-    async def _call(self, running: RunningTask, method: str, call: Callable[[], T]) -> T:
+    async def _call[T](self, running: RunningTask, method: str, call: Callable[[], T]) -> T:
         """Run `call` in the learner's thread. `method` is the name of the learner's method, for messages."""
         return await self._worker.run(partial(running.steps.run, call), running.steps.prepared.method(method))
 

@@ -318,7 +318,7 @@ class Session:
         stream = self._client.sums()
         try:
             end = await sums.run(stream, pb.SumMessage(lease_id=lease_id, fingerprints=needed.fingerprints))
-        except (grpc.aio.AioRpcError, StreamClosedError):
+        except grpc.aio.AioRpcError, StreamClosedError:
             # Anything else ends the learner, which needs the open stream's lease to tell the controller why.
             stream.close()
             raise

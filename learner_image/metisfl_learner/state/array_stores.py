@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
@@ -15,7 +15,7 @@ from numpy.typing import DTypeLike, NDArray
 from metisfl.faults import Warn
 from metisfl.host.files import renaming
 
-Flat: TypeAlias = NDArray[Any]
+type Flat = NDArray[Any]
 """An array of shape (elements,)."""
 
 

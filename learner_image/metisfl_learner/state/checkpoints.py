@@ -232,7 +232,7 @@ class _Files:
         """Return the names of this array's files that have a suffix. `Path.glob` would slow down a simulated task."""
         try:
             names = os.listdir(self._directory)  # noqa: PTH208
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+        except FileNotFoundError, NotADirectoryError, PermissionError:
             return []
         return [name for name in names if name.startswith(f"{self._what}-") and name.endswith(suffix)]
 

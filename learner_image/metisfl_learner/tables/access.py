@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from os import PathLike, fspath
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from metisfl import faults
 from metisfl.disclosure import persons
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from metisfl_learner.tables.table import Table
     from metisfl_reader.reading import TableRows
 
-KeptRows: TypeAlias = dict[Hashable, "TableRows"]
+type KeptRows = dict[Hashable, "TableRows"]
 
 
 class TablePartition(NamedTuple):

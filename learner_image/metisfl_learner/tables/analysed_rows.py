@@ -348,7 +348,7 @@ def _confidential() -> Iterator[None]:
     """Turn an exception of an analysis's code into one whose text stays at the site."""
     try:
         yield
-    except (AnalysisError, FaultError):
+    except AnalysisError, FaultError:
         raise
     except (Exception, SystemExit) as error:
         shared = f"the analysis raised {type(error).__name__}; the learner's log says more"

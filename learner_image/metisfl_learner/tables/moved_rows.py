@@ -46,7 +46,7 @@ def watch_split(
                 "columns or the split's settings have changed; with table.person, rows keep their side when edited",
                 private=f"up to {count} of {len(test)} in {split.rows.name}",
             )
-        elif uid in uids and both_ways and (count := np.isin(train, earlier_test).sum()):
+        elif uid in uids and both_ways and (count := int(np.isin(train, earlier_test).sum())):
             warn(
                 "SplitChanged",
                 "rows that were held out are now trained on: the split's settings have changed",

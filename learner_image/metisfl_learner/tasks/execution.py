@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 import numpy as np
 import threadpoolctl
@@ -71,8 +71,6 @@ from metisfl_learner.user_code.checks import Description, LearnerError, RaisedEr
 from metisfl_learner.user_code.loading import EntrypointError, construct, explain
 from metisfl_learner.warnings.lost_state import StateWarnings, ends_with_pod
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -628,7 +626,7 @@ def _training(
     )
 
 
-def _with_state(source: str, call: Callable[[], T]) -> T:
+def _with_state[T](source: str, call: Callable[[], T]) -> T:
     """Call a method of OwnState. Raises LearnerError if `source` has left a state that cannot be stored."""
     try:
         return call()
@@ -636,11 +634,11 @@ def _with_state(source: str, call: Callable[[], T]) -> T:
         raise LearnerError(f"{source} has {error}") from error
 
 
-def _call(source: str, call: Callable[[], T], learner: Learner | None = None) -> T:
+def _call[T](source: str, call: Callable[[], T], learner: Learner | None = None) -> T:
     """Call the learner's code, and raise its errors as LearnerError. `source` names the call in messages."""
     try:
         return call()
-    except (TaskCancelled, LearnerError):
+    except TaskCancelled, LearnerError:
         raise
     except (ScriptRefusedError, FaultError) as error:
         raise LearnerError(str(error)) from error

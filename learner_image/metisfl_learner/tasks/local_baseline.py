@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TypeAlias
 
 from metisfl.faults import Warn
 from metisfl.metrics.validation import Outcomes
@@ -19,10 +18,10 @@ from metisfl_learner.state.own_state import OwnState
 from metisfl_learner.user_code import checks
 from metisfl_learner.user_code.loading import explain
 
-Pack: TypeAlias = Callable[[str, Weights], Buffer]
+type Pack = Callable[[str, Weights], Buffer]
 """Converts the weights that a method with this name returned to a flat buffer. Raises LearnerError."""
 
-Unpack: TypeAlias = Callable[[Buffer], Weights]
+type Unpack = Callable[[Buffer], Weights]
 
 
 class LocalBaseline:
@@ -60,7 +59,7 @@ class LocalBaseline:
             check()
             own_state.save()
             self._store.save(trained)
-        except (TaskCancelled, PolicyError):
+        except TaskCancelled, PolicyError:
             raise
         except BaseException as error:  # noqa: BLE001 - users' code may raise anything
             message = f"the local baseline was not trained in round {task.round}"

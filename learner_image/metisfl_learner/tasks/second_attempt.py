@@ -9,7 +9,6 @@ from __future__ import annotations
 import gc
 import traceback
 from collections.abc import Callable
-from typing import TypeVar
 
 import xxhash
 
@@ -20,10 +19,8 @@ from metisfl_learner.learner import Progress
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.user_code.checks import RaisedError
 
-T = TypeVar("T")
 
-
-def with_second_attempt(
+def with_second_attempt[T](
     work: Callable[[], T],
     prepared: PreparedLearner,
     model: Buffer,

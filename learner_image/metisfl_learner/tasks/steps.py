@@ -18,7 +18,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
-from typing import TypeVar
 
 from metisfl.logs import ContextLogger
 from metisfl.metrics.pooled import CONFUSION_MATRIX
@@ -42,8 +41,6 @@ from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.second_attempt import with_second_attempt
 from metisfl_learner.updates.results import ReceivedModel, Result, Trained
 from metisfl_learner.user_code.checks import own_metrics
-
-T = TypeVar("T")
 
 
 def admit(prepared: PreparedLearner, gate: Gate) -> PreparedLearner:
@@ -86,7 +83,7 @@ class TaskSteps:
     log: ContextLogger
     progress: Progress = field(default_factory=Progress)
 
-    def run(self, step: Callable[[], T]) -> T:
+    def run[T](self, step: Callable[[], T]) -> T:
         """Call a step in the learner's thread, and pass what the learner reports to its context on to `progress`."""
         with self.prepared.context.reporter.to(self.progress, hides_fraction=self.gate.hides_fractions):
             return step()

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
-from typing import TypeVar
+from dataclasses import asdict, replace
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl_learner.warnings.pending_warnings import PendingWarning, PendingWarnings
-
-_Message = TypeVar("_Message", pb.LearnerMessage, pb.SumMessage)
 
 
 class WarningSender:
@@ -21,7 +18,7 @@ class WarningSender:
         self._share_text = share_text
         self._sent: list[PendingWarning] = []
 
-    def attach(self, message: _Message) -> _Message:
+    def attach[Message: (pb.LearnerMessage, pb.SumMessage)](self, message: Message) -> Message:
         """Return the message with the warnings that have changed since the last call."""
         latest = self._warnings.latest
         if latest == self._sent:
@@ -38,4 +35,4 @@ class WarningSender:
         """Return a warning as a protobuf message. Its text and settings are left out unless the site shares them."""
         text = warning.message[:MAX_ERROR_CHARACTERS] if self._share_text else ""
         settings = warning.settings if self._share_text else ()
-        return pb.LearnerWarning(**asdict(warning) | {"message": text, "settings": settings})
+        return pb.LearnerWarning(**asdict(replace(warning, message=text, settings=settings)))

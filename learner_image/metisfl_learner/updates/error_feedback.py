@@ -9,8 +9,6 @@ So errors are logged and otherwise ignored.
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 import numpy as np
 from numpy.typing import NDArray
 
@@ -21,7 +19,7 @@ from metisfl.wire.narrowing import Floats
 from metisfl.wire.segments import Form
 from metisfl_learner.updates.upload_state import UploadState
 
-Residual: TypeAlias = NDArray[np.float32]
+type Residual = NDArray[np.float32]
 """One value for each element of the segments in form TOPK, one segment after the other."""
 
 

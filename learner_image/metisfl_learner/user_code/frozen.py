@@ -81,7 +81,7 @@ class FederationCopy:
     def is_whole(self, file: BinaryIO) -> bool:
         """Return whether a file has the expected content."""
         file.seek(0)
-        return hashlib.file_digest(file, "sha256").hexdigest() == self._sha256  # type: ignore[arg-type]
+        return hashlib.file_digest(file, "sha256").hexdigest() == self._sha256  # type: ignore[call-overload, no-any-return]
 
     def keep(self) -> None:
         """Store the completely downloaded file for later processes. Raises OSError."""

@@ -11,11 +11,9 @@ import traceback
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from metisfl_learner.context.devices import free_memory_of
-
-T = TypeVar("T")
 
 
 @dataclass(eq=False)
@@ -50,7 +48,7 @@ class Worker:
         """Whether a call is running. Its caller may have been cancelled."""
         return self._busy
 
-    async def run(self, function: Callable[[], T], what: str = "the learner's code") -> T:
+    async def run[T](self, function: Callable[[], T], what: str = "the learner's code") -> T:
         """Call `function` in the thread after all earlier calls, and return its result.
 
         If this coroutine is cancelled, a call that has not started is dropped, and a running one continues until it

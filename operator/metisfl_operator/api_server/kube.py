@@ -293,5 +293,5 @@ def _kube_error(error: ApiException) -> KubeError:
         answer = json.loads(error.body)
         causes = (answer.get("details") or {}).get("causes") or ()
         return KubeError(code, str(answer["message"]), [str(cause.get("field", "")) for cause in causes])
-    except (TypeError, ValueError, KeyError, AttributeError):
+    except TypeError, ValueError, KeyError, AttributeError:
         return KubeError(code, str(error.reason or error))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from metisfl.api.pods import PodsReport
 from metisfl.api.transport import ControllerApiError
@@ -15,8 +14,6 @@ from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.resources.groups import instance_of
 from metisfl_operator.resources.metadata import Owner
-
-_Content = TypeVar("_Content")
 
 
 def instances(owner: Owner, observed: Observed) -> dict[str, str]:
@@ -60,13 +57,13 @@ class Announcements:
         """Like `announce`, for the report on the pods."""
         return self._send(owner, observed, "pods", report, self.controllers.report_pods)
 
-    def _send(
+    def _send[Content](
         self,
         owner: Owner,
         observed: Observed,
         topic: str,
-        content: _Content,
-        call: Callable[[str, str | None, _Content], None],
+        content: Content,
+        call: Callable[[str, str | None, Content], None],
     ) -> str:
         if observed.address is None or observed.document is None:
             self._sent.pop((owner.uid, topic), None)

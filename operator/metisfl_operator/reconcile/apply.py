@@ -128,7 +128,7 @@ def has_additions(wanted: Any, current: Any) -> bool:
     if isinstance(wanted, dict) and isinstance(current, dict):
         return any(has_additions(value, current.get(key)) for key, value in wanted.items())
     if isinstance(wanted, list) and isinstance(current, list):
-        return len(current) > len(wanted) or any(map(has_additions, wanted, current))
+        return len(current) > len(wanted) or any(map(has_additions, wanted, current, strict=False))
     return False
 
 

@@ -69,7 +69,7 @@ def earlier_plan(federation: Federation, observed: Observed, owner: Owner) -> Pa
     stored = stored_sources(configuration)
     try:
         copy = stored.plan if stored else PartitionPlan.of_controller(configuration["data"][names.PLAN_FILE])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return PartitionPlan.of(federation.spec)
     groups = federation.spec.training_groups
     return copy.used_by({group.name: group.size for group in groups}).extended(groups)

@@ -86,7 +86,7 @@ def content_of(manifest: Manifest, key: str) -> bytes:
     """
     try:
         return base64.b64decode(manifest.get("data", {}).get(key, ""), validate=True)
-    except (binascii.Error, TypeError):
+    except binascii.Error, TypeError:
         return b""
 
 

@@ -122,7 +122,7 @@ class Simulation:
                 action = self._clock.advance()
                 if (awaitable := action()) is not None:
                     await awaitable
-        except (asyncio.CancelledError, LearnerEndedError):
+        except asyncio.CancelledError, LearnerEndedError:
             await self._conductor.settle()
             await self._count_rounds()
             raise

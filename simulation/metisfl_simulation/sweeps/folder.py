@@ -47,7 +47,7 @@ class Manifest(BaseModel):
             return cls()
         try:
             return cls.model_validate_json((root / MANIFEST).read_bytes())
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             raise RunFolderError(f"{root} is not empty, and has no valid {MANIFEST}; {CHOOSE_ANOTHER}") from None
 
     def save(self, root: Path) -> None:

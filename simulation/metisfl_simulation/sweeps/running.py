@@ -52,7 +52,7 @@ class JobProcesses:
             name = self.running[connection]
             try:
                 message = connection.recv()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 message = Done(f"its process has ended unexpectedly; see {self._log}")
             if isinstance(message, Done):
                 del self.running[connection]

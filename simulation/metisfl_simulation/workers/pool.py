@@ -6,14 +6,12 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import count
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from metisfl.time_limits import STALLED_SECONDS
 from metisfl_simulation.errors import SimulationError
 from metisfl_simulation.workers.jobs import Answer, Answers, Fatal, Job, Several, Version
 from metisfl_simulation.workers.shared_memory import SEGMENT_BYTES
-
-A = TypeVar("A")
 
 MAX_ATTEMPTS = 3
 """The number of workers that may crash on one job before that job counts as the cause."""
@@ -82,7 +80,7 @@ class Workers:
         self._queue.put_nowait(request)
         return request.answer
 
-    async def answer(self, submitted: asyncio.Future[Answer], kind: type[A]) -> A:
+    async def answer[A](self, submitted: asyncio.Future[Answer], kind: type[A]) -> A:
         """Wait for a job's answer. Raises SimulationError if the learner cannot work, or if no worker answers."""
         while not (submitted.done() or self._broken.done()):
             were_queued = self._are_queued()

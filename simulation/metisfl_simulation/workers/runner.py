@@ -198,7 +198,7 @@ class Runner:
             if not _uses_gpu(kept):
                 return np.array_equal(actual, expected)
             return step_deviation(*map(kept.layout.views, (model, expected, actual))) <= _GPU_ROUNDING
-        except (LearnerError, TaskCancelled):
+        except LearnerError, TaskCancelled:
             return True  # The first real task reports it.
 
     def _measure(self, job: jobs.Measure) -> jobs.Measurements:

@@ -91,7 +91,7 @@ def _grant(ruleset: int, path: Path, rights: int) -> None:
     """Add a rule that allows `rights` on `path` and below it. A path that cannot be opened is skipped."""
     try:
         descriptor = os.open(path, getattr(os, "O_PATH", 0))
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return
     try:
         if not stat.S_ISDIR(os.fstat(descriptor).st_mode):

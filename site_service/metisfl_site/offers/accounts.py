@@ -178,7 +178,7 @@ def _has_only_declined(state_dir: Path) -> bool:
     try:
         regular_file(file).close()
         return all(entry.get("kind") in (Message.LEAVE, *NOT_SENT) for entry in ledger.read_ledger(file))
-    except (OSError, ledger.LedgerError):
+    except OSError, ledger.LedgerError:
         return False
 
 
@@ -249,7 +249,7 @@ def _during(period: Period, entries: Iterable[ledger.Entry]) -> Iterator[ledger.
     for entry in entries:
         try:
             is_included = not period.is_limited or period.includes(datetime.fromisoformat(entry["time"]))
-        except (KeyError, TypeError, ValueError, OverflowError):
+        except KeyError, TypeError, ValueError, OverflowError:
             raise ledger.LedgerError("an entry has no valid time") from None
         if is_included:
             yield entry

@@ -26,7 +26,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TypeVar
 
 from pydantic import ValidationError
 
@@ -53,8 +52,6 @@ from metisfl_site.offers.studies import (
     check_follows,
     meant,
 )
-
-_Stored = TypeVar("_Stored", bound=SpecModel)
 
 _STOPPING = [name for name, command in COMMANDS.items() if command.decides is not State.APPROVED]
 _EPOCH = datetime.fromtimestamp(0, UTC)
@@ -367,7 +364,7 @@ class SiteFolder:
         """Update the journal before a file of the study is replaced. No error may keep a study from being stopped."""
         try:
             self._record(key)
-        except (OfferError, OSError):
+        except OfferError, OSError:
             if not stops:
                 raise
 
@@ -432,7 +429,7 @@ class SiteFolder:
             locks.lock(file.fileno())
             yield
 
-    def _read(self, kind: str, name: str, model: type[_Stored]) -> _Stored | None:
+    def _read[Stored: SpecModel](self, kind: str, name: str, model: type[Stored]) -> Stored | None:
         file = self.root / kind / f"{name}.json"
         try:
             return model.model_validate_json(file.read_bytes())

@@ -282,7 +282,7 @@ def unmet_requirement(line: str, packages: Mapping[str, str]) -> str | None:
         installed = packages[canonicalize_name(requirement.name)]
         is_met = requirement.specifier.contains(installed, prereleases=True)
         return None if is_met else f"{line} (this site has {installed})"
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return line
 
 
@@ -308,7 +308,7 @@ def _imported(source: bytes, *, at_once: bool = False, optional: bool = True) ->
         # The text of a warning would bring the code to the terminal without being escaped.
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(source)
-    except (SyntaxError, ValueError, RecursionError, MemoryError):
+    except SyntaxError, ValueError, RecursionError, MemoryError:
         return
 
     in_try_blocks: set[ast.AST] = set()

@@ -68,7 +68,7 @@ def preview(folder: SiteFolder, site: Site, offer: Offer) -> Preview:
                 "records": str(record_of(folder, site, terms.dataset).folder),
             }
             exception, similar, warnings = read_in_child("site_row_sets", question, _UNKNOWN)
-    except (OfferError, OSError):
+    except OfferError, OSError:
         return Preview(doubt=f"{_UNKNOWN}, because the table or the record cannot be read" if may_refuse else "")
     if may_refuse:
         return Preview(exception, refused=similar, table_warnings=warnings)

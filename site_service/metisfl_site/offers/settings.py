@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field, StringConstraints
 
@@ -18,7 +18,6 @@ from metisfl_site.offers.format.keys import SiteCard, SiteName, coordinator_key,
 
 _Text = Annotated[str, StringConstraints(min_length=1, max_length=4096)]
 _VariableName = Annotated[str, StringConstraints(pattern=r"^[A-Za-z_][A-Za-z0-9_]*$", max_length=200)]
-_Object = TypeVar("_Object", bound=SpecModel)
 
 
 class ApprovalMode(StrEnum):
@@ -145,7 +144,7 @@ class Site(SpecModel):
     spec: SiteSpec
 
 
-def read(path: Path, model: type[_Object], kind: str, what: str = "file of a site") -> _Object:
+def read[Object: SpecModel](path: Path, model: type[Object], kind: str, what: str = "file of a site") -> Object:
     """The object in a YAML file. Raises OfferError."""
     try:
         return read_object(path, model, kind, what)

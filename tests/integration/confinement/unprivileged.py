@@ -48,7 +48,8 @@ def main(folder, command):
         for path in (folder, *folder.rglob("*")):
             with suppress(FileNotFoundError):  # A running service replaces its files.
                 os.lchown(path, NOBODY, NOBODY)
-        installation = (Path(each).resolve() for each in (sys.prefix, sys.base_prefix, *sys.path))
+        installation = [Path(each).absolute() for each in (sys.prefix, sys.base_prefix, *sys.path)]
+        installation += [path.resolve() for path in installation]  # pyenv may link to its Python.
         _reveal({folder, ROOT, *filter(Path.is_dir, installation)})
         os.setgroups([])
         os.setgid(NOBODY)

@@ -332,11 +332,11 @@ async def test_secret_rounds_show_no_work_and_say_if_their_deadline_is_too_short
         "aggregation": {"weighting": "Participants"},
     }
     async with training("a-0", "a-1", arrays={"w": MODEL["w"]}, **spec, **LEASE) as (table, players, tasks):
-        await time.passes(5, *map(works, players, tasks))
+        await time.passes(5, *map(works, players, tasks, strict=True))
         assert ("over 600 s is dropped" in (await table.status())["message"]) == (not deadline)
         assert not any("work" in learner for learner in (await table.status())["learners"])
         assert not any(name.startswith("metisfl_work") for name in await gauges(table))
-        await time.passes(5, *map(works, players, tasks))
+        await time.passes(5, *map(works, players, tasks, strict=True))
         status = await table.until_status(lambda status: status["committedRounds"])
         assert [warning["learner"] for warning in status["warnings"] if "only noise" in warning["message"]] == [""]
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import product
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 import grpc.aio
@@ -26,8 +26,6 @@ from metisfl.spec.server_optimizer import ServerOptimizerType
 from tests.integration.controller.conftest import Arrays, Player, federation
 from tests.support import formulas
 from tests.support.waiting import HANG_SECONDS
-
-T = TypeVar("T")
 
 LEARNERS = 7  # what Bulyan needs against one attacker
 ROUNDS = 2
@@ -85,7 +83,7 @@ DIAGONAL = [
 ]
 
 
-async def persistently(attempt: Callable[[], Awaitable[T]]) -> T:
+async def persistently[T](attempt: Callable[[], Awaitable[T]]) -> T:
     """As learners do with transfers: a version may have to be read back from its file in mid-download, and the verdict
     may come while an upload is still being written, which gRPC takes for an error of its own."""
     async with asyncio.timeout(HANG_SECONDS):

@@ -82,7 +82,7 @@ async def test_no_upload_waits_for_the_line_of_another(
     monkeypatch.setattr(planning, "SMALL_BYTES", 0)
     async with training(*learners(10), arrays=LARGE, controller=memory(budget)) as (_, players, tasks):
         content = [player.layout.pack({"w": LARGE["w"] + n}) for n, player in enumerate(players)]
-        calls = await asyncio.gather(*map(begun, players, tasks, content))
+        calls = await asyncio.gather(*map(begun, players, tasks, content, strict=True))
         for call, buffer in zip(calls, content, strict=True):
             assert (await end(call, buffer, CHUNK_BYTES)).outcome == pb.OUTCOME_ACCEPTED
         await players[0].task("TRAIN")

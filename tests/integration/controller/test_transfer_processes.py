@@ -186,7 +186,7 @@ async def test_deterministic_runs_give_the_same_bytes(training: Any, tmp_path: P
             for player in players:
                 reconnect(table, player)
                 await player.model(0)
-            await asyncio.gather(*map(Player.delivers, players, tasks, updates))
+            await asyncio.gather(*map(Player.delivers, players, tasks, updates, strict=True))
             await players[0].task("TRAIN")
             stored = [model["sha256"] for model in (await table.get("/v1/models")).json()]
             digests.append((stored, (await players[0].download(1)).tobytes()))

@@ -104,14 +104,14 @@ class Server:
     def ready(self) -> bool:
         try:
             return bool(self.request("GET", "/readyz") == "ok")
-        except (urllib3.exceptions.HTTPError, RefusedError):
+        except urllib3.exceptions.HTTPError, RefusedError:
             return False
 
 
 def _message(body: bytes) -> str:
     try:
         return str(json.loads(body)["message"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return body.decode(errors="replace")
 
 

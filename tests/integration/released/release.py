@@ -130,8 +130,6 @@ def unpacked(stored: Path, folder: Path, part: str = "") -> Path:
 
 
 def _extract(archive: tarfile.TarFile, folder: Path, part: str = "") -> None:
-    # Python has filters since 3.11.4, and Debian 12 has 3.11.2. All archives come from this repository.
-    archive.extraction_filter = getattr(tarfile, "data_filter", None)
     archive.extractall(folder, (entry for entry in archive if Path(entry.name).is_relative_to(part)))
 
 

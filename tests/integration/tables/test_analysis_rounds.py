@@ -325,7 +325,7 @@ async def test_after_a_restart_weights_have_the_coefficient_that_their_model_hid
         await asyncio.to_thread(HELD.wait, HANG_SECONDS)
     HOLD.clear()
     async with federation_of(tmp_path, 3, spec) as (start, api):
-        await asyncio.gather(*map(start, range(3), tables))
+        await asyncio.gather(*map(start, range(3), tables, strict=True))
         results = await get(api, "analyses")
     assert (results["model"]["terms"][-1]["estimate"], "predictor" in results["model"]) == (None, False)
     assert results["after"]["terms"] == results["before"]["terms"] != []
@@ -389,7 +389,7 @@ async def test_a_site_without_one_column_is_named_with_the_cause(tmp_path, spec,
     tables = [*map(frame, range(3)), frame(3).assign(age=np.nan)]
     model = {"name": "fit", "type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["dose", "age"]}
     async with federation_of(tmp_path, 4, study(model, spread("dose"), **spec)) as (start, api):
-        await asyncio.gather(*map(start, range(4), tables))
+        await asyncio.gather(*map(start, range(4), tables, strict=True))
         fit, dose = (await get(api, "analyses")).values()
     assert (fit["sites"], fit["eventValue"], fit["eventReference"], dose["sites"]) == (3, "1", "0", 4)
     problem = fit["problems"][0]
@@ -492,7 +492,7 @@ async def test_the_pooled_curve_outlasts_a_restart_and_is_in_no_result(tmp_path,
         await asyncio.to_thread(HELD.wait, HANG_SECONDS)
     HOLD.clear()
     async with federation_of(tmp_path, 3, spec) as (start, api):
-        await asyncio.gather(*map(start, range(3), tables))
+        await asyncio.gather(*map(start, range(3), tables, strict=True))
         results = await get(api, "analyses")
     assert results["hazards"]["proportionalHazards"][0]["timeScale"] == "PooledCurve"
     assert "pooledSurvival" not in results["curves"]
@@ -557,7 +557,7 @@ async def test_an_analysis_without_estimates_fails_the_study_unless_it_accepts_t
     model = {"name": "fit", "type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age"]}
     tables = [frame(number).assign(ill=lambda rows, n=number: 1 * (rows.index % 5 <= n)) for number in range(3)]
     async with federation_of(tmp_path, 3, study(model, spread("dose"), **accept)) as (start, api):
-        await asyncio.gather(*map(start, range(3), tables))
+        await asyncio.gather(*map(start, range(3), tables, strict=True))
         results, status = await get(api, "analyses"), await get(api, "federation")
     assert (status["state"], results["fit"]["terms"]) == (state, [])
     assert "no estimates for fit" in status["message"]

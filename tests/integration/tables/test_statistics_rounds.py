@@ -178,7 +178,7 @@ async def test_statistics_warn_if_a_learner_is_lost_before_it_counts_persons(tmp
     monkeypatch.setattr(SiteRows, "answer", fail_at_second_site)
     async with federation_of(tmp_path, 2, {**ONLY, "person": "id"}, selection={"minLearners": 1}) as (start, get):
         sites = [reading(frame(number).assign(id=lambda rows: rows.index)) for number in range(2)]
-        await asyncio.gather(*map(start, range(2), sites))
+        await asyncio.gather(*map(start, range(2), sites, strict=True))
         assert (await get("statistics"))["minCount"] == 11
         assert "PersonsNotCounted" in [each["reason"] for each in (await get("federation"))["warnings"]]
 

@@ -102,7 +102,7 @@ async def test_a_site_with_another_unit_stops_a_regression_until_it_is_accepted(
     study = analysis_sites.study(model | {"sites": "Intercepts"}, **spec)
     frames = [in_months(same_cases(0)), same_cases(1), same_cases(2)]
     async with analysis_sites.federation_of(tmp_path, 3, study) as (start, api):
-        odd, *others = map(start, range(3), frames)
+        odd, *others = map(start, range(3), frames, strict=True)
         with pytest.raises(FatalError, match=r"UnitsDiffer: .*'age' is 5\d\d.* here, and 4\d") as stop:
             await odd
         assert stop.value.code is ExitCode.FAULT
@@ -110,7 +110,7 @@ async def test_a_site_with_another_unit_stops_a_regression_until_it_is_accepted(
         assert not any(task.done() for task in others)
 
     async with analysis_sites.federation_of(tmp_path, 3, study | {"accept": ["UnitsDiffer"]}) as (start, api):
-        await asyncio.gather(*map(start, range(3), frames))
+        await asyncio.gather(*map(start, range(3), frames, strict=True))
         result = (await analysis_sites.get(api, "analyses"))["fit"]
     assert (len(result["terms"]), result["problems"][0]["reason"]) == (2, "UnitsDiffer")
 

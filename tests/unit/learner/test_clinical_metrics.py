@@ -41,7 +41,9 @@ def test_the_bins_of_all_sites_are_those_of_scikit_learn():
     ]
     total = total_of("calibration", sites)
     examples, predicted, events = total.reshape(3, -1)
-    np.testing.assert_allclose([events / examples, predicted / examples], calibration_curve(targets, risks, n_bins=10))
+    np.testing.assert_allclose(
+        [events / examples, predicted / examples], calibration_curve(targets, risks, n_bins=10, strategy="uniform")
+    )
     assert values_of({"calibration": total})["calibration"] == pytest.approx(calibration_error(targets, risks))
 
 
@@ -72,7 +74,7 @@ def test_merged_bins_do_not_flatter_an_overconfident_model_without_a_warning(row
     targets, risks = random.logistic(size=x.shape) < 0.3 * x - 1.5, expit(2.2 * x - 2.8)
     exact = [pooled("calibration", "add_probabilities", *site) for site in zip(targets, risks, strict=True)]
     sent = [calibration.merged(each, 11) for each in exact]
-    warned = any(map(calibration.hides_error, exact, sent))
+    warned = any(map(calibration.hides_error, exact, sent, strict=True))
     assert is_warned in (warned, None)
     right = calibration_error(targets.ravel(), risks.ravel())
     assert warned or calibration.error(sum(sent)) == pytest.approx(right, abs=0.01)

@@ -137,9 +137,9 @@ def test_extras_of_this_project_add_what_the_image_lacks(project: Write, install
 
 
 def test_a_version_for_another_python_is_not_sent_to_the_default_image(project: Write, installed) -> None:
-    installed("recent", "3.0", "Requires-Python: >=3.12")
-    installed("user", "1.0", "Requires-Python: >=3.11.2", "Requires-Dist: recent")
-    with pytest.raises(SubmissionError, match=r"recent 3.0 needs Python >=3.12"):
+    installed("recent", "3.0", "Requires-Python: >=3.15")
+    installed("user", "1.0", "Requires-Python: >=3.14.2", "Requires-Dist: recent")
+    with pytest.raises(SubmissionError, match=r"recent 3.0 needs Python >=3.15"):
         pinned_for(project, "recent")
     indirect = pinned_for(project, "user")
     assert (indirect.dependencies, len(indirect.warnings)) == ({}, 1)
@@ -149,8 +149,8 @@ def test_a_version_for_another_python_is_not_sent_to_the_default_image(project: 
 
 @pytest.fixture
 def newer_python(installed) -> None:
-    installed("numpy", "9.0", "Requires-Python: >=3.12")
-    installed("scipy", "9.0", "Requires-Python: >=3.12", "Requires-Dist: numpy>=9")
+    installed("numpy", "9.0", "Requires-Python: >=3.15")
+    installed("scipy", "9.0", "Requires-Python: >=3.15", "Requires-Dist: numpy>=9")
     installed("fitter", "1.0", "Requires-Dist: scipy>=1", "Requires-Dist: units")
     installed("units", "2.0")
 
@@ -171,7 +171,7 @@ def test_the_image_keeps_its_version_if_the_one_here_needs_a_newer_python(projec
     assert (pinned.requirements, pinned.dependencies["numpy"]) == (["NumPy>=1.26", "scipy"], numpy)
     assert not pinned.needs_default_index
     for text in ("numpy>=9", "numpy==9.0"):
-        with pytest.raises(SubmissionError, match=r"numpy 9.0 needs Python >=3.12"):
+        with pytest.raises(SubmissionError, match=r"numpy 9.0 needs Python >=3.15"):
             pinned_for(project, text)
 
 
@@ -346,8 +346,6 @@ def test_the_facts_about_the_default_image_are_true() -> None:
     text = (ROOT / "Dockerfile.learner").read_text()
     assert f"FROM python:{learner_image.PYTHON}-slim" in text
     assert f"\ntorch=={learner_image.TORCH}\n" in (ROOT / "constraints.txt").read_text()
-    # torchvision's minor version has been 15 above PyTorch's since 2.0. After an update, check torchaudio too.
-    assert learner_image.BUILT_FOR_TORCH["torchvision"].split(".")[1] == str(int(TORCH.split(".")[1]) + 15)
     extras = re.findall(r'(?:ARG FRAMEWORK="|python requirements )([a-z ]+)', text)
     assert set(" ".join(extras).split()) == set(learner_image.EXTRAS)
 

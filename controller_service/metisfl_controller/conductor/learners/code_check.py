@@ -153,7 +153,7 @@ class CodeCheck:
             with TemporaryDirectory() as scratch:
                 folders = [unpacked(folder, Path(scratch)) for folder in self.folders]
                 return code_of(self.spec().learner.entrypoint, folders).sha256
-        except (OSError, zipfile.BadZipFile):
+        except OSError, zipfile.BadZipFile:
             return ""
 
     def _is_external(self, name: str) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 
@@ -35,7 +34,7 @@ class Panel:
         return cls({name: examples for name, examples in sizes.items() if examples > 0}, gone=gone - sizes.keys())
 
 
-_Sizes: TypeAlias = frozenset[tuple[str, int]]
+type _Sizes = frozenset[tuple[str, int]]
 """The items of `Panel.sizes`, in a form that can be the key of a dictionary."""
 
 

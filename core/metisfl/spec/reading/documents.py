@@ -132,7 +132,7 @@ class _Inspection:
             self._expect_tag(node, "seq")
             return list(node.value)
         if node.tag != f"{STANDARD_TAG}str":
-            implicit_tag = self._loader.resolve(yaml.ScalarNode, node.value, (True, False))  # type: ignore[no-untyped-call]
+            implicit_tag = self._loader.resolve(yaml.ScalarNode, node.value, (True, False))
             self._expect_tag(node, str(implicit_tag).removeprefix(STANDARD_TAG))
         return []
 

@@ -30,6 +30,6 @@ def typed_at(document: object, path: Iterable[str | int]) -> str | None:
         container = value
         try:
             value = container[part]  # type: ignore[index]
-        except (KeyError, IndexError, TypeError):
+        except KeyError, IndexError, TypeError:
             return None
     return container.typed.get(part) if isinstance(container, (TypedMapping, TypedList)) else None

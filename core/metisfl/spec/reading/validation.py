@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from functools import reduce
 from operator import getitem
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails
@@ -17,12 +17,10 @@ from metisfl.spec.problems import SpecError, problems_of
 from metisfl.spec.reading.documents import plain
 from metisfl.spec.reading.typed import typed_at
 
-M = TypeVar("M", bound=BaseModel)
-
 _WITH_POINT = re.compile(r"-?([0-9]+\.[0-9]*|\.[0-9]+)([eE][-+]?[0-9]+)?")
 
 
-def validate(model: type[M], document: Mapping[str, Any], *, needs_quotes: bool) -> M:
+def validate[M: BaseModel](model: type[M], document: Mapping[str, Any], *, needs_quotes: bool) -> M:
     """Convert a document with keys in camelCase. Raises SpecError.
 
     Kubernetes objects store real numbers as text. Without `needs_quotes`, a number or a boolean in a text field becomes

@@ -32,7 +32,7 @@ class KubectlLoader(Loader):
     """Reads values like kubectl."""
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
-        tag: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+        tag: str = super().resolve(kind, value, implicit)  # type: ignore[arg-type]
         if _is_typed(kind, implicit) and tag != f"{STANDARD_TAG}merge":
             return _kubectl_tag(value)
         return tag
@@ -42,7 +42,7 @@ class Dumper(yaml.SafeDumper):
     """Adds quotes to strings that Python or kubectl would read as another type."""
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
-        tag: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+        tag: str = super().resolve(kind, value, implicit)  # type: ignore[arg-type]
         if _is_typed(kind, implicit) and tag == f"{STANDARD_TAG}str":
             return _kubectl_tag(value)
         return tag

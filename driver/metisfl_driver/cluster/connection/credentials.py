@@ -113,7 +113,7 @@ def _run_plugin(plugin: Plugin, user: User, server: Server) -> Credentials:
 
     try:
         return _plugin_credentials(json.loads(output)["status"])
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise CredentialsError(f"{subject} has printed no ExecCredential with a token or a certificate") from None
 
 

@@ -7,7 +7,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_validator
@@ -135,9 +135,6 @@ class Context:
     user: User
 
 
-S = TypeVar("S", bound=_Section)
-
-
 def read_context(files: Sequence[Path], name: str | None) -> Context:
     """Return the context of this name, by default the current one. Raises KubeconfigError.
 
@@ -200,7 +197,7 @@ def _entries(documents: dict[Path, Json], kind: str) -> dict[str, Json]:
     return entries
 
 
-def _parse(section: type[S], fields: Json) -> S:
+def _parse[S: _Section](section: type[S], fields: Json) -> S:
     try:
         return section.model_validate(fields)
     except ValidationError as error:

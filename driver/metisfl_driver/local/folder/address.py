@@ -85,7 +85,7 @@ def earlier_page_port(folder: RunFolder) -> int:
     try:
         host, port = _host_and_port("http", json.loads(folder.endpoints.read_bytes())["http"])
         _check_free(host, port, is_kept=False)
-    except (OSError, ValueError, KeyError, TypeError, RunFolderError):
+    except OSError, ValueError, KeyError, TypeError, RunFolderError:
         return 0
     return port
 

@@ -32,7 +32,7 @@ class SettingChanges:
         try:
             changes = _differences(load_federation(earlier_file).spec, spec)
             rounds = _committed_rounds(history)
-        except (SpecError, sqlite3.Error):
+        except SpecError, sqlite3.Error:
             return  # The controller reports a damaged folder.
         if changes and rounds:
             lines = [*self._lines(), f"from round {rounds + 1}, {', '.join(changes)}"]

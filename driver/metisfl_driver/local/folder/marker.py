@@ -34,7 +34,7 @@ class RunIdentity:
         """The identity of the run in a folder; None if there is none."""
         try:
             return cls(**json.loads((folder / MARKER).read_text(encoding="utf-8")))
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             return _of_first_release(folder)
 
 
@@ -47,6 +47,6 @@ def _of_first_release(folder: Path) -> RunIdentity | None:
         return None
     try:
         metadata = load_federation(folder / "federation.yaml").metadata
-    except (OSError, SpecError):
+    except OSError, SpecError:
         return None
     return RunIdentity(metadata.name, metadata.uid) if metadata.uid else None

@@ -5,12 +5,9 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import TypeVar
 
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.spec.learner import LearnerSpec
-
-_WithParameters = TypeVar("_WithParameters", LearnerSpec, LearnerGroup)
 
 # A plain word may be ordinary text that happens to be the name of a file.
 _PATH_LIKE = re.compile(r"[./\\ ]")
@@ -29,7 +26,9 @@ def with_data_paths(federation: Federation, folder: Path) -> Federation:
     return federation.model_copy(update={"spec": new_spec})
 
 
-def _with_absolute_paths(part: _WithParameters, folder: Path) -> _WithParameters:
+def _with_absolute_paths[WithParameters: (LearnerSpec, LearnerGroup)](
+    part: WithParameters, folder: Path
+) -> WithParameters:
     if not part.parameters:
         return part
     parameters = {key: _absolute_if_in_folder(value, folder) for key, value in part.parameters.items()}

@@ -103,7 +103,7 @@ def _progress(run: Path) -> _Progress:
     """Return how far the run in a folder has come, according to its summary."""
     try:
         document = RunEnding.read(RunFolder(run).summary).document
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return _Progress.TRAINED  # Only its model is known.
     if document.state is FederationState.COMPLETE:
         return _Progress.COMPLETE

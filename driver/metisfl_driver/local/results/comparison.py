@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,8 +23,6 @@ from metisfl_driver.display.columns import in_blocks
 from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_reports.page.comparison import Point, RunComparison, RunGroup, Spread, spread_with_interval
-
-T = TypeVar("T")
 
 _NONE = "–"
 _SPACES_IN_NAMES = "\u00a0\u200c\u200d\u3000"
@@ -123,7 +121,7 @@ def _is_seed(path: str) -> bool:
     return path.endswith(".seed")
 
 
-def _by_name(runs: Sequence[Mapping[str, T]], missing: T) -> dict[str, list[T]]:
+def _by_name[T](runs: Sequence[Mapping[str, T]], missing: T) -> dict[str, list[T]]:
     """Return the value of each run for each name that any run has. A run that lacks the name gets `missing`."""
     names = dict.fromkeys(name for run in runs for name in run)
     table = {}

@@ -167,7 +167,7 @@ def read_record(summary: Path) -> RunRecord:
     try:
         record = RunRecord.model_validate_json(summary.read_bytes().removeprefix(BOM_UTF8))
         _ = record.federation
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         raise SummaryError(
             f"{summary.parent} has no {summary.name}: give the output folder of a run that has ended or failed"
         ) from None

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from numbers import Real
-from typing import Any, TypeAlias
+from typing import Any
 
 from flwr.app import MessageType
 from flwr.client import Client, NumPyClient
@@ -30,7 +30,7 @@ from metisfl_learner.checks.training_checks import check_steps, warn_of_earlier_
 from metisfl_learner.learner import Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
 from metisfl_learner.state.seeds import seed_generators
 
-Config: TypeAlias = dict[str, bool | int | float | str]
+type Config = dict[str, bool | int | float | str]
 
 _BATCH_WITHOUT_TASK = 8
 """The batch size of evaluations before the first training task. It is small, so that a batch fits into memory."""

@@ -70,7 +70,7 @@ class _Observed(_Base):
         if setting and setting.is_uncertain and setting.has_value(default):
             self._on_read(name, Setting(setting.value, "app"))
             return setting.value
-        return self[name] if name in self else default  # noqa: SIM401 - this is that method
+        return self[name] if name in self else default
 
     def items(self) -> Any:
         return dict(self).items()

@@ -85,7 +85,7 @@ class Rehearsals:
         def aggregate_or_average(*arguments: Any, **named: Any) -> Any:
             try:
                 return own(*arguments, **named)
-            except (PermissionError, FileExistsError):
+            except PermissionError, FileExistsError:
                 raise
             except Exception as error:  # noqa: BLE001 - the app's code
                 self._note_missing_metric(error)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from flwr.app import Array
 
 from metisfl_learner.learner import Weights
 
-Model: TypeAlias = Mapping[str, Any] | Sequence[Any]
+type Model = Mapping[str, Any] | Sequence[Any]
 """Arrays or tensors by name, such as a state_dict or an ArrayRecord; or a list, whose names are "0", "1", …"""
 
 

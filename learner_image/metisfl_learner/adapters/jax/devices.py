@@ -53,7 +53,7 @@ def _choose_device(context: LearnerContext) -> Any:
         platform, _, index = name.partition(":")
         try:
             return jax.local_devices(backend=platform)[int(index or 0)]
-        except (RuntimeError, ValueError, IndexError):
+        except RuntimeError, ValueError, IndexError:
             # Not an error, because the parameter may be meant for a federation's learners that use PyTorch.
             context.warn("GpuNotUsed", f"parameter device is '{name}', which JAX does not have: it uses its default")
 

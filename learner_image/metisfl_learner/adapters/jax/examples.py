@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 import jax
 import numpy as np
 
 from metisfl_learner.learner import Array
 
-Examples: TypeAlias = tuple[Any, ...] | Mapping[str, Any]
+type Examples = tuple[Any, ...] | Mapping[str, Any]
 """Arrays of the same length along their first axis."""
 
 

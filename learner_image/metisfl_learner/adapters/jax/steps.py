@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import jax
 import numpy as np
@@ -11,7 +11,7 @@ from metisfl_learner.adapters.jax.examples import Examples
 from metisfl_learner.adapters.jax.loss import JaxLoss
 from metisfl_learner.adapters.jax.weights import Tree
 
-Optimizer: TypeAlias = Any
+type Optimizer = Any
 """An optax.GradientTransformation, or a function that makes one from a learning rate."""
 
 _MARK = -0.8125

@@ -6,14 +6,14 @@ Random state, such as the key and the counter of `nnx.Dropout`, is not part of t
 from __future__ import annotations
 
 import warnings
-from typing import Any, TypeAlias
+from typing import Any
 
 import jax
 import numpy as np
 
 from metisfl_learner.learner import Array, Weights
 
-Tree: TypeAlias = Any
+type Tree = Any
 """A pytree of arrays: nested dictionaries, lists and the like."""
 
 STATE = "state"

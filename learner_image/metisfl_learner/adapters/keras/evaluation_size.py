@@ -18,7 +18,7 @@ def batch_size(model: keras.Model, training_size: int | None) -> int:
     try:
         layers = model._flatten_layers(include_self=False)
         shapes = [tensor.shape[1:] for layer in layers for tensor in keras.tree.flatten(layer.output)]
-    except (AttributeError, ValueError):  # The layers of a subclassed model have no symbolic outputs.
+    except AttributeError, ValueError:  # The layers of a subclassed model have no symbolic outputs.
         shapes = []
     if not shapes or any(None in shape for shape in shapes):
         return training_size or _KERAS_DEFAULT

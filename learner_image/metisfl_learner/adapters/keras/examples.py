@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import keras
 import numpy as np
@@ -17,7 +17,7 @@ from metisfl_learner.checks.example_sets.forms import (
     is_torch,
 )
 
-Examples: TypeAlias = tuple[Any, ...] | Iterable[Any]
+type Examples = tuple[Any, ...] | Iterable[Any]
 """(x, y) or (x, y, sample_weight), each of arrays; or a tf.data.Dataset, a PyDataset or a DataLoader of PyTorch, with
 batches of their own."""
 

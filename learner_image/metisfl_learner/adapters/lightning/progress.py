@@ -98,7 +98,7 @@ class KeptProgress:
         if not self._keep_optimizer:
             optimizer_state["state"] = {}
 
-        if not changed and not any(map(contradicts, schedulers, scheduler_states)):
+        if not changed and not any(map(contradicts, schedulers, scheduler_states, strict=False)):
             optimizer.load_state_dict(optimizer_state)
             for scheduler, state in zip(schedulers, scheduler_states, strict=True):
                 scheduler.load_state_dict(state)

@@ -28,7 +28,7 @@ def contradicts(scheduler: Any, stored: Mapping[str, Any]) -> bool:
             return True
 
     # SequentialLR and ChainedScheduler consist of other schedulers.
-    if any(map(contradicts, getattr(scheduler, "_schedulers", ()), stored.get("_schedulers", ()))):
+    if any(map(contradicts, getattr(scheduler, "_schedulers", ()), stored.get("_schedulers", ()), strict=False)):
         return True
 
     is_from_pytorch = type(scheduler).__module__ == LRScheduler.__module__

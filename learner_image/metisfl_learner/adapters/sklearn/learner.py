@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import joblib
 import numpy as np
@@ -37,7 +37,7 @@ from metisfl_learner.members import declare
 from metisfl_learner.pooling import PooledMetrics, pooled_names
 from metisfl_learner.state.seeds import seed_generators
 
-Examples: TypeAlias = tuple[Any, Any]
+type Examples = tuple[Any, Any]
 """Inputs (an array, a sparse matrix or a table) and targets; None as targets for clustering."""
 
 _MASS = "examples"

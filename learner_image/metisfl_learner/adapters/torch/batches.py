@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from functools import partial
 from itertools import chain, islice
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 import numpy as np
 import torch
@@ -39,12 +39,12 @@ from metisfl_learner.checks.example_sets.forms import (
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.learner import Array, TrainingTask
 
-Examples: TypeAlias = Dataset[Any] | DataLoader[Any] | tuple[Tensor, ...] | Mapping[str, Tensor]
+type Examples = Dataset[Any] | DataLoader[Any] | tuple[Tensor, ...] | Mapping[str, Tensor]
 """A map-style data set, a DataLoader over one, or tensors of the same length: a dictionary of them, or a tuple with the
 targets last."""
 
 
-Collate: TypeAlias = Callable[[list[Any]], Any]
+type Collate = Callable[[list[Any]], Any]
 """A function that merges examples into a batch, as in a DataLoader."""
 
 
@@ -237,7 +237,7 @@ def _together_or_alone(collate: Collate, examples: list[Any]) -> list[Any]:
     """Return a list with one batch of all examples or, if they cannot be collated together, one batch for each."""
     try:
         return [collate(examples)]
-    except (RuntimeError, ValueError):
+    except RuntimeError, ValueError:
         return [collate([example]) for example in examples]
 
 

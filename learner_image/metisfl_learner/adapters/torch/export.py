@@ -178,7 +178,7 @@ def _outputs(model: nn.Module, batch: Any) -> Array | None:
     try:
         with torch.no_grad(), autocast:
             logits: Array = model.eval()(**inputs).logits.float().cpu().numpy()
-    except (AttributeError, TypeError, ValueError, RuntimeError):  # the learner has its own way to call it
+    except AttributeError, TypeError, ValueError, RuntimeError:  # the learner has its own way to call it
         return None
     return logits
 

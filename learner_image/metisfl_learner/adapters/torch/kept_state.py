@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Iterator
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import torch
@@ -21,7 +21,7 @@ _ZIP = b"PK\x03\x04"
 _SCHEDULED = re.compile(r"((initial|max|min|swa)_)?lr|((base|max)_)?momentum|weight_decay")
 """The numbers in a parameter group that schedulers set. Each task has a new scheduler, which sets them again."""
 
-_Numbers: TypeAlias = dict[str, float | torch.Tensor]
+type _Numbers = dict[str, float | torch.Tensor]
 
 
 class KeptOptimizerState:

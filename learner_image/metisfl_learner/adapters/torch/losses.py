@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 import torch
 from torch import Tensor
@@ -16,7 +16,7 @@ from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.adapters.torch.means import Mean
 from metisfl_learner.learner import LearnerContext
 
-LossFunction: TypeAlias = Callable[[Any, Any], Tensor]
+type LossFunction = Callable[[Any, Any], Tensor]
 """A function from the model's outputs and the targets of a batch to their mean loss."""
 
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import torch
@@ -23,11 +23,11 @@ from metisfl_learner.checks.example_sets.forms import (
     batch_size,
 )
 
-Metric: TypeAlias = Callable[[Any, Any], Any]
+type Metric = Callable[[Any, Any], Any]
 """From the model's outputs for all held-out examples, and their targets, to a number. Both are tensors on the CPU, or
 dictionaries or tuples of them, as the model and the data have them."""
 
-Pair: TypeAlias = tuple[Any, Any]
+type Pair = tuple[Any, Any]
 """The outputs and the targets of some examples."""
 
 

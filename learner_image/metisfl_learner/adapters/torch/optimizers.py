@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 import torch
 from torch import nn
@@ -17,7 +17,7 @@ class Optimizer(Protocol):
     def step(self) -> object: ...
 
 
-OptimizerFactory: TypeAlias = Callable[[Iterable[nn.Parameter], float], Optimizer]
+type OptimizerFactory = Callable[[Iterable[nn.Parameter], float], Optimizer]
 """A function from parameters and a learning rate to an optimiser."""
 
 

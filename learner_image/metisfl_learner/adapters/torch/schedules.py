@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from metisfl_learner.adapters.torch.optimizers import require_factory
 from metisfl_learner.learner import TrainingTask
 
-SchedulerFactory: TypeAlias = Callable[[Any], Any]
+type SchedulerFactory = Callable[[Any], Any]
 """A function from an optimiser to a scheduler of torch.optim.lr_scheduler."""
 
-Interval: TypeAlias = Literal["epoch", "step"]
+type Interval = Literal["epoch", "step"]
 
 
 @dataclass(frozen=True)

@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 import torch
 from torch import Tensor, nn
 
-Offsets: TypeAlias = Mapping[str, Mapping[int, Tensor]]
+type Offsets = Mapping[str, Mapping[int, Tensor]]
 """The differences between copies and weights, by the name of the state's entry and the position of the parameter."""
 
 _COPY_NAMES = re.compile(r"z|x0|cached_params|.*(slow|lookahead|master)_(param|weight|buff).*")

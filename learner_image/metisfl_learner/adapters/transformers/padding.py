@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import torch
 from torch import Tensor
@@ -13,7 +13,7 @@ from torch.nn.utils.rnn import pad_sequence
 from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.checks.example_sets.description import TARGETS
 
-Collator: TypeAlias = Callable[[Sequence[Mapping[str, Any]]], Mapping[str, Any]]
+type Collator = Callable[[Sequence[Mapping[str, Any]]], Mapping[str, Any]]
 """A function that merges examples into a batch, such as transformers.DataCollatorForLanguageModeling."""
 
 _COLLATOR_COLUMNS = ("attention_mask", "token_type_ids", "special_tokens_mask", "chinese_ref")
@@ -33,7 +33,7 @@ def padded(examples: Sequence[Mapping[str, Any]], pad_token: int) -> dict[str, A
         values = [example[name] for example in examples]
         try:
             tensors = [torch.as_tensor(value) for value in values]
-        except (TypeError, ValueError, RuntimeError):
+        except TypeError, ValueError, RuntimeError:
             batch[name] = values
             continue
         if tensors[0].ndim == 0:
@@ -127,7 +127,7 @@ def _has_uniform_shape(examples: Sequence[Mapping[str, Any]], name: str) -> bool
     column = [example[name] for example in examples]
     try:
         return len({torch.as_tensor(value).shape for value in column}) == 1
-    except (TypeError, ValueError, RuntimeError):
+    except TypeError, ValueError, RuntimeError:
         return False
 
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from datetime import date
 from functools import partial
 from pathlib import PurePath
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -35,8 +35,8 @@ from metisfl_learner.checks.example_sets.forms import (
     shape_of,
 )
 
-Fingerprints: TypeAlias = NDArray[np.uint64]
-PlainValue: TypeAlias = str | bytes | int | float | date | PurePath | None
+type Fingerprints = NDArray[np.uint64]
+PlainValue = str | bytes | int | float | date | PurePath | None
 
 _MAX_EXAMPLES = 5_000_000
 _MAX_HASHED_ROWS = 200_000

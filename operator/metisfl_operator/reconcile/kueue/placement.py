@@ -45,7 +45,7 @@ class Placement:
         text = manifest["metadata"].get("annotations", {}).get(ANNOTATION) if manifest else None
         try:
             return None if text is None else cls(**json.loads(text))
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return cls()
 
     @property

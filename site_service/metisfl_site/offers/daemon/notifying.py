@@ -8,12 +8,9 @@ import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from metisfl.host.files import write_private
 from metisfl_site.offers import OfferError
-
-_Event = TypeVar("_Event")
 
 _SECONDS = 30
 
@@ -43,7 +40,7 @@ def send(command: Sequence[str], event: dict[str, str], directory: Path) -> None
             )
 
 
-def undelivered(events: Iterable[tuple[str, _Event]], root: Path) -> Iterator[_Event]:
+def undelivered[Event](events: Iterable[tuple[str, Event]], root: Path) -> Iterator[Event]:
     """Yield each event whose key is not noted in `root`, and note the key once the caller asks for the next event.
 
     So if the caller raises, the next call begins with the same event. Raises OSError.

@@ -39,7 +39,7 @@ def serve_until_signal(
         with service_lock.taken(folder.root, patience=2) as is_only_service:
             if is_only_service:
                 run(stop)
-    except (OfferError, OSError):
+    except OfferError, OSError:
         Problems(folder.root, service).deliver_failed_start()
         raise
     if not is_only_service:

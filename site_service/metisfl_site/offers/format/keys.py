@@ -79,7 +79,7 @@ def coordinator_key(line: str) -> Ed25519PublicKey:
     """Parse the line of the coordinator's public file. Raises ValueError."""
     try:
         key = serialization.load_ssh_public_key(line.strip().encode())
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         key = None
     if not isinstance(key, Ed25519PublicKey):
         raise ValueError("must be the line of the coordinator's .pub file, which begins with ssh-ed25519")
@@ -93,7 +93,7 @@ def site_key(file: Path, *, create: bool = False) -> X25519PrivateKey:
         write_private(file, new_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     try:
         key = serialization.load_pem_private_key(read_text(file).encode(), None)
-    except (TextError, TypeError, ValueError, UnsupportedAlgorithm):
+    except TextError, TypeError, ValueError, UnsupportedAlgorithm:
         key = None
     if not isinstance(key, X25519PrivateKey):
         raise OfferError(f"{file} is damaged; restore it, or remove it and send the coordinator the new public file")

@@ -157,7 +157,7 @@ class Service:
         try:
             modified_ns = self._folder.settings_file.stat().st_mtime_ns
             site = self._site if modified_ns == self._settings_read else self._folder.settings()
-        except (OfferError, OSError):
+        except OfferError, OSError:
             self._has_valid_settings = False
             raise
         self._has_valid_settings = True

@@ -15,7 +15,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -29,7 +29,7 @@ from metisfl_reader.other_rows import refuse_summaries
 from metisfl_reader.reading import check_options, examples_of, logged, naming
 from metisfl_reader.text_files import error_handler
 
-_Writer: TypeAlias = Callable[[Path, Path, Sheet, FileOptions], None]
+type _Writer = Callable[[Path, Path, Sheet, FileOptions], None]
 """Takes the site's file, the path of the copy, and the columns to write."""
 
 _BLOCK_ROWS = 10_000

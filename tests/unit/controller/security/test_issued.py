@@ -177,7 +177,7 @@ def test_no_two_keys_hold_first_certificates_of_one_learner(steps: list[tuple], 
             else:
                 live = [entry for entry in desk.stored.values() if entry.live(now)]
                 desk.renew(live[0], key, now) if live else None
-        except (EnrolmentRefusedError, NotAnnouncedError, RevokedError, UnknownCertificateError):
+        except EnrolmentRefusedError, NotAnnouncedError, RevokedError, UnknownCertificateError:
             pass
         for learner in ("a-0", "a-1"):
             first = [e for e in desk.stored.values() if e.learner == learner and e.live(now) and not e.renews]

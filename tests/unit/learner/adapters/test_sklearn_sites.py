@@ -74,6 +74,7 @@ def test_balanced_weights_with_missing_classes(federated, reasons):
     assert reasons == {"ClassesBalancedLocally"}
 
 
+@pytest.mark.filterwarnings("ignore:The solver 'liblinear' was deprecated")
 def test_liblinear_stops_unless_the_mean_of_finished_models_is_accepted(federated, reasons, monkeypatch):
     x, y = load_breast_cancer(return_X_y=True)
     sites, model = np.arange(len(y)) % 2, LogisticRegression(solver="liblinear")

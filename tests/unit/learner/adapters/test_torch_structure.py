@@ -121,6 +121,7 @@ def test_a_module_with_its_own_parameters_method_is_asked_each_time():
     assert structure.refresh().trainable[0] is model[1].weight
 
 
+@pytest.mark.skipif(not hasattr(torch.jit, "script"), reason="needs an earlier PyTorch, with TorchScript")
 @pytest.mark.filterwarnings("ignore:`torch.jit.script` is")
 def test_a_scripted_module_is_loaded_and_switched():
     model = torch.jit.script(layers())

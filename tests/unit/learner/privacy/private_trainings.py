@@ -24,6 +24,6 @@ def trainings(folder, offered, site=None, most=100, known=()):
     for done in range(most):
         try:
             Budgets(folder, site).charge(offered, STEPS, known, Mock())
-        except (OutOfBudgetError, PolicyError):
+        except OutOfBudgetError, PolicyError:
             return done
     return most

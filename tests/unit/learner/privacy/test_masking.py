@@ -224,7 +224,7 @@ def prepared(min_contributors: int = 3) -> tuple[list[Masks], list[pb.MaskingRep
     keys = [reply.keys for site in sites if (reply := site.prepare_sum(pb.FollowingSum(task_id="next")))]
     rosters = (pb.Roster(session="next", members=keys, position=at, min_contributors=3) for at in range(3))
     steps = (pb.FollowingSum(task_id="next", roster=roster) for roster in rosters)
-    return sites, list(map(Masks.prepare_sum, sites, steps))
+    return sites, list(map(Masks.prepare_sum, sites, steps, strict=True))
 
 
 def test_prepared_keys_mask_one_vector_and_only_after_their_question() -> None:

@@ -211,7 +211,7 @@ def test_the_epsilon_of_persons_adds_up_and_also_counts_for_rows(tmp_path):
         for done in range(100):
             try:
                 Budgets(tmp_path / "state", SiteBudget(record, 3, 1e-5, person=person)).charge(terms, STEPS, (), Mock())
-            except (PolicyError, OutOfBudgetError):
+            except PolicyError, OutOfBudgetError:
                 return done
         return None
 

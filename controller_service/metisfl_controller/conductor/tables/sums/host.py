@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Set
-from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
+from typing import Any, ClassVar, NamedTuple
 
 from metisfl.api.warnings import WarningReason
 from metisfl.logs import ContextLogger
@@ -22,8 +22,6 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.statistics import StoredSum
 
-Q = TypeVar("Q", bound=Question | Asked)
-
 
 class Services(NamedTuple):
     """What the conductor provides for the sums."""
@@ -35,7 +33,7 @@ class Services(NamedTuple):
     log: ContextLogger
 
 
-class SumsHost(ABC, Generic[Q]):
+class SumsHost[Q: Question | Asked](ABC):
     """Hosts the sums of one federation. A subclass chooses the questions, and decides which totals may be opened."""
 
     _keeps_requested: ClassVar[bool]

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeAlias
 
-Work: TypeAlias = Callable[[int], float]
+type Work = Callable[[int], float]
 """Returns the number of synchronous rounds that the training up to a committed version is worth."""
 
 

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Set
-from typing import TypeVar
 
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.rounds.values.tasks import TaskId
-
-_Key = TypeVar("_Key")
 
 
 class RunningTasks:
@@ -45,7 +42,7 @@ class RunningTasks:
         _discard(self._by_version, task.base_version, task)
 
 
-def _discard(index: dict[_Key, set[TaskId]], key: _Key, task: TaskId) -> None:
+def _discard[Key](index: dict[Key, set[TaskId]], key: Key, task: TaskId) -> None:
     """Remove a task from the set under `key`, and remove the key if its set is empty then."""
     tasks = index.get(key, set())
     tasks.discard(task)

@@ -10,7 +10,7 @@ import copy
 import enum
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -23,10 +23,10 @@ from metisfl_learner.checks.example_sets.forms import (
     batch_size,
 )
 
-Loss: TypeAlias = Callable[[Any, Any], Tensor]
+type Loss = Callable[[Any, Any], Tensor]
 """A function from outputs and targets to their mean loss."""
 
-Pair: TypeAlias = tuple[Any, Any]
+type Pair = tuple[Any, Any]
 """The outputs and the targets of some examples."""
 
 _TRIED_ROWS = 16

@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -20,13 +20,13 @@ from metisfl_learner.adapters.torch.batches import mapped
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.losses import scores_of
 
-Gradients: TypeAlias = list[Tensor]
+type Gradients = list[Tensor]
 """For each parameter, a tensor of shape (examples, *its shape)."""
 
-Loss: TypeAlias = Callable[[Any, Any], Tensor]
+type Loss = Callable[[Any, Any], Tensor]
 """A function from outputs and targets to their mean loss."""
 
-Losses: TypeAlias = Callable[[Loss, Any, Any], Tensor]
+type Losses = Callable[[Loss, Any, Any], Tensor]
 """A function from a loss, and the outputs and targets of a batch, to the loss of each example."""
 
 _TOLERANCE = 1e-3

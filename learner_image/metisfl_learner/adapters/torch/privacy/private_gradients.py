@@ -155,7 +155,7 @@ def _noise(privacy: PrivateTraining, count: int, device: torch.device) -> Tensor
 def _has_float64(device: torch.device) -> bool:
     try:
         torch.zeros(1, dtype=torch.float64, device=device)
-    except (TypeError, RuntimeError):  # Apple's GPUs, for example
+    except TypeError, RuntimeError:  # Apple's GPUs, for example
         return False
     return True
 

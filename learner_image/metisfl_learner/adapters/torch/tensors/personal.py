@@ -36,7 +36,7 @@ class PersonalTensors:
         """Return the values with which the task in progress would evaluate."""
         if not self._is_restored:
             in_module = state.weights_of(self._structure.refresh(), self._names)
-            if not all(map(np.array_equal, in_module.values(), self._initial_values)):
+            if not all(map(np.array_equal, in_module.values(), self._initial_values, strict=False)):
                 return in_module  # A subclass has trained them in a loop of its own, which saves nothing.
         return self._saved()
 

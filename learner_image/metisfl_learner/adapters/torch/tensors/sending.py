@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import torch
 from torch import Tensor, nn
@@ -17,7 +17,7 @@ from metisfl_learner.adapters.torch.tensors.weights import not_trainable, tied_n
 from metisfl_learner.adapters.torch.tensors.wrappers import fits_pattern
 from metisfl_learner.checks.training_checks import has_large_integers
 
-Send: TypeAlias = Literal["all", "trainable"] | Collection[str]
+type Send = Literal["all", "trainable"] | Collection[str]
 """The choice of the tensors to send in each round.
 
 It is `"all"`, `"trainable"`, or a collection of tensor names or patterns such as `"encoder.*"`. `"trainable"` selects

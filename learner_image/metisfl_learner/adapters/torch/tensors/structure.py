@@ -63,7 +63,7 @@ class Structure:
 
     def refresh(self) -> Self:
         """Describe the module again if it has changed, and return this object."""
-        if self._fingerprint is None or not all(map(eq, self._fingerprint, self._take_fingerprint())):
+        if self._fingerprint is None or not all(map(eq, self._fingerprint, self._take_fingerprint(), strict=False)):
             self.describe(self.module)
         return self
 

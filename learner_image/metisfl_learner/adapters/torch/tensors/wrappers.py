@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
-from typing import TypeVar
 
 from torch import nn
 
 from metisfl.wire.wrapped_names import COMPILED, PARALLEL
-
-T = TypeVar("T")
 
 
 def unwrapped(model: nn.Module) -> nn.Module:
@@ -48,11 +45,11 @@ class SentNames:
         """Return the federation's name for one of the module's names."""
         return self._sent.get(name, name)
 
-    def sent(self, values: Mapping[str, T]) -> dict[str, T]:
+    def sent[T](self, values: Mapping[str, T]) -> dict[str, T]:
         """Return `values` with the module's names replaced by the federation's."""
         return {self.of(name): value for name, value in values.items()}
 
-    def own(self, values: Mapping[str, T]) -> dict[str, T]:
+    def own[T](self, values: Mapping[str, T]) -> dict[str, T]:
         """Return `values` with the federation's names replaced by the module's."""
         return {self._own.get(name, name): value for name, value in values.items()}
 

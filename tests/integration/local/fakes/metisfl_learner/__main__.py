@@ -29,7 +29,7 @@ def report(name: str) -> dict[str, Any]:
     try:
         with urllib.request.urlopen(url, timeout=2) as response:
             answer: dict[str, Any] = json.load(response)
-    except (OSError, IncompleteRead):
+    except OSError, IncompleteRead:
         return {"rounds": 0, "over": False}
     return answer
 
