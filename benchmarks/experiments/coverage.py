@@ -95,7 +95,7 @@ def truth_of(outcomes: Outcomes) -> dict[str, float]:
     risks = expit(outcomes.logits[:, 0])
     return truth | {
         "specificity": np.mean(predicted[y == 0] == 0),
-        "calibration_slope": LogisticRegression(C=np.inf, tol=1e-8).fit(outcomes.logits, y).coef_[0, 0],
+        "calibration_slope": LogisticRegression(alpha=0, tol=1e-8).fit(outcomes.logits, y).coef_[0, 0],
         "observed_expected": y.sum() / risks.sum(),
         "log_loss": metrics.log_loss(y, risks),
     }

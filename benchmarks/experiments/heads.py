@@ -108,7 +108,7 @@ def accuracies(examples: Examples, seed: int) -> list[float]:
     is_trained = ~is_test & ~is_held_out
 
     unit = normalize(x)
-    pooled = GridSearchCV(LogisticRegression(max_iter=500), {"C": [1, 3, 10, 30, 100]}, cv=3)
+    pooled = GridSearchCV(LogisticRegression(max_iter=500), {"alpha": [1, 1 / 3, 1 / 10, 1 / 30, 1 / 100]}, cv=3)
     pooled.fit(unit[~is_test], y[~is_test])
     smaller = LogisticRegression(max_iter=500, **pooled.best_params_).fit(unit[is_trained], y[is_trained])
     found = [model.score(unit[is_test], y[is_test]) for model in (pooled, smaller)]

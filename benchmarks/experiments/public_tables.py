@@ -79,12 +79,10 @@ class Problem:
         if not self.has_classes:
             return RidgeCV(np.logspace(-2, 5, 15)).fit(train, rows[self.target]).predict(test)
         model = LogisticRegressionCV(
-            Cs=np.logspace(-3, 1, 5),
-            l1_ratios=(0,),
+            alphas=np.logspace(3, -1, 5),
             cv=KFold(3, shuffle=True, random_state=seed),
             scoring="neg_log_loss",
             max_iter=300,
-            use_legacy_attributes=False,
         ).fit(train, rows[self.target])
         return pd.DataFrame(model.predict_proba(test), columns=model.classes_)
 

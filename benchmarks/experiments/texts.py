@@ -68,7 +68,7 @@ def embeddings(texts: Sequence[str]) -> Any:
 
 def pooled_accuracy(train: pd.DataFrame, test: pd.DataFrame, *, is_pretrained: bool) -> float:
     encode = embeddings if is_pretrained else TfidfVectorizer(sublinear_tf=True).fit(train.text).transform
-    model = LogisticRegression(C=30, max_iter=1000).fit(encode(list(train.text)), train.label)
+    model = LogisticRegression(alpha=1 / 30, max_iter=1000).fit(encode(list(train.text)), train.label)
     return float(model.score(encode(list(test.text)), test.label))
 
 

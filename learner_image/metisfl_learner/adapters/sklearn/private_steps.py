@@ -224,7 +224,11 @@ def _penalties(estimator: Any, units: int) -> tuple[float, float]:
     """Return the strengths of the L1 and L2 penalties: the factors of ‖w‖₁ and ‖w‖² / 2 that are added to the mean
     loss.
     """
-    strength = 1 / (estimator.C * units) if type(estimator) is linear.LogisticRegression else estimator.alpha
+    strength = estimator.alpha
+    if type(estimator) is linear.LogisticRegression:
+        # Its penalty is added to the sum of the losses. The deprecated C takes precedence if it is a number.
+        inverse = getattr(estimator, "C", None)
+        strength = (strength if isinstance(inverse, str | None) else 1 / inverse) / units
     penalty = getattr(estimator, "penalty", "elasticnet")
     if penalty is None:
         return 0.0, 0.0

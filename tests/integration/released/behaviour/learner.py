@@ -13,7 +13,8 @@ class HospitalLearner(SklearnLearner):
     def __init__(self, context):
         table = context.table(context.parameters["data"], held_out=0.3)
         metrics = ["auc", "confusion_matrix", "precision", "recall"]
-        super().__init__(context, LogisticRegression(), table.train, table.test, [0, 1], pooled_metrics=metrics)
+        model = LogisticRegression(C=1.0)  # The last release reads C in private training.
+        super().__init__(context, model, table.train, table.test, [0, 1], pooled_metrics=metrics)
 
     @classmethod
     def create_predictor(cls, trained):

@@ -85,10 +85,13 @@ def descended(learner, steps, rate, start=None):
 @pytest.mark.parametrize(
     ("estimator", "targets"),
     [
-        (lm.LogisticRegression(C=0.1), "two"),
-        (lm.LogisticRegression(C=0.1, fit_intercept=False), "three"),
-        (lm.LogisticRegression(C=0.1, class_weight={0: 2}), "three"),
-        (lm.LogisticRegression(C=0.1, l1_ratio=0.5, solver="saga"), "two"),
+        (lm.LogisticRegression(alpha=10), "two"),
+        (lm.LogisticRegression(alpha=10, fit_intercept=False), "three"),
+        (lm.LogisticRegression(alpha=10, class_weight={0: 2}), "three"),
+        (lm.LogisticRegression(alpha=10, l1_ratio=0.5, solver="saga"), "two"),
+        pytest.param(
+            lm.LogisticRegression(C=0.1), "two", marks=pytest.mark.filterwarnings("ignore:'C' was deprecated")
+        ),
         (lm.Lasso(alpha=0.3), "values"),
         (lm.ElasticNet(alpha=0.3, positive=True), "values"),
         (lm.PoissonRegressor(alpha=0.3), "positive"),
@@ -141,7 +144,7 @@ def test_the_clipped_sum_of_a_linear_model(context, form, ids):
     x, y = X * 10 ** RANDOM.uniform(-2, 2, (60, 1)), TARGETS["three"]
     errors = 1 / 3 - np.eye(3)[y]
     gradients = np.hstack([(errors[:, :, None] * x[:, None]).reshape(60, -1), errors])
-    found = step_sum(learner_of(context, lm.LogisticRegression(C=np.inf), y, form(x)), ids, clip=1.5)
+    found = step_sum(learner_of(context, lm.LogisticRegression(alpha=0), y, form(x)), ids, clip=1.5)
     assert found == pytest.approx(clipped_sum(gradients, np.arange(60) if ids is None else ids, 1.5), abs=1e-12)
 
 
