@@ -178,8 +178,20 @@ def in_flower(sites=7):
     def send_and_receive(messages, timeout=None):
         return [client.app(copy.deepcopy(each), nodes[each.metadata.dst_node_id]) for each in messages]
 
-    run = SimpleNamespace(run_id=1)
-    grid = SimpleNamespace(run=run, get_node_ids=lambda: list(nodes), send_and_receive=send_and_receive)
+    def push_messages(messages):
+        for number, message in enumerate(messages):
+            vars(message.metadata)["_message_id"] = str(number)
+        replies[:] = send_and_receive(messages)
+        return [message.metadata.message_id for message in messages]
+
+    replies = []
+    grid = SimpleNamespace(
+        run=SimpleNamespace(run_id=1),
+        get_node_ids=lambda: list(nodes),
+        send_and_receive=send_and_receive,
+        push_messages=push_messages,
+        pull_messages=lambda ids: replies,
+    )
     server.has_evaluate_fn = True
     server.app(grid, Context(1, 1, {}, RecordDict(), CONFIG))
     return server.versions[-1]
@@ -1034,6 +1046,19 @@ def test_an_evaluate_fn_beside_flowers_strategy_is_refused_only_if_it_has_a_say(
     moved = move("wrapped(FedAvg())", code=STARTS.format(function=function, handler=handler), central=True)
     assert moved.exit_code == bool(expected), moved.output
     assert expected in moved.output
+
+
+def test_a_condition_for_stopping_is_named_even_if_no_made_up_result_meets_it(move):
+    code = """
+    from functools import partial
+
+    def stopping(strategy):
+        strategy.start = partial(strategy.start, should_stop=lambda round, result: False)
+        return strategy
+    """
+    moved = move("stopping(FedAvg())", code=code)
+    assert moved.exit_code == 1
+    assert "its should_stop is not called" in moved.output
 
 
 STEERED = """

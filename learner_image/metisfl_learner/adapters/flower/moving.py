@@ -124,6 +124,8 @@ def move(
         if any(_overrides(strategy, name) for name in ("configure_train", "configure_fit")):
             differences.append("sites are selected at random; if the strategy has its own choice, write a selection")
 
+    if probed.has_stop_condition:
+        differences.append("its should_stop is not called; use termination.plateau or termination.targetMetric")
     if probed.starts_again:
         differences.append("main() may start a strategy again; run each later stage as a federation of its own")
 

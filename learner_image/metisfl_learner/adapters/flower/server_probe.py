@@ -12,6 +12,7 @@ from pathlib import Path
 from pkgutil import resolve_name
 from types import FrameType
 from typing import Any
+from uuid import uuid4
 
 from flwr.app import ArrayRecord, ConfigRecord, Context, Message, RecordDict
 from flwr.common import Parameters, ndarrays_to_parameters, parameters_to_ndarrays
@@ -95,12 +96,14 @@ class ProbedServer:
     """Whether main() may start a strategy again after this one has ended."""
     catches_exceptions: bool = False
     """Whether main() may go on after the strategy's `start` has raised an exception."""
+    has_stop_condition: bool = False
+    """Whether the strategy's `start` has got a `should_stop`. `resume` leaves it out."""
 
     @property
     def record_keys(self) -> tuple[str, ...]:
         """The value of `RecordedServer.record_keys`."""
         names = ("arrayrecord_key", "configrecord_key", "weighted_by_key")
-        return tuple(map(getattr, [self.strategy] * 3, names, RecordedServer.record_keys))
+        return tuple(map(getattr, [self.strategy] * 3, names, RecordedServer.record_keys, strict=True))
 
 
 def probe(app: ServerApp, run_config: Mapping[str, Any], nodes: int) -> ProbedServer:
@@ -141,6 +144,7 @@ class _Grid:
         self.probed: ProbedServer | None = None
         self._polls = 0
         self._answer: _Answer | None = None
+        self._replies: list[Message] = []
 
     def get_node_ids(self) -> list[int]:
         self._polls += 1
@@ -158,7 +162,17 @@ class _Grid:
                 break
         raise Stopped
 
-    push_messages = send_and_receive
+    def push_messages(self, messages: Iterable[Message]) -> list[str]:
+        messages = list(messages)
+        for message in messages:
+            vars(message.metadata)["_message_id"] = uuid4().hex  # Flower's grids have no other way to set it.
+        self._replies = self.send_and_receive(messages)
+        return [message.metadata.message_id for message in messages]
+
+    def pull_messages(self, message_ids: Iterable[str]) -> list[Message]:
+        """Return the replies to the messages that were pushed last."""
+        replies, self._replies = self._replies, []
+        return replies
 
     def __getattr__(self, name: str) -> Any:
         if name == "run":  # Only workflows ask for it.
@@ -200,7 +214,7 @@ class _Grid:
             self._answer = answer
             methods = (vars(base)["start"] for base in type(strategy).__mro__ if "start" in vars(base))
             start = next(method for method in methods if inspect.unwrap(method).__code__ is frame.f_code)
-            given = arguments | {"evaluate_fn": evaluate_fn}
+            given = arguments | {"evaluate_fn": evaluate_fn, "should_stop": None}
             start(**{name: given[name] for name in inspect.signature(start).parameters if name in given})
 
         weights = by_name(arrays)
@@ -216,6 +230,7 @@ class _Grid:
             resume=resume,
             starts_again=any(map(_may_start_again, _callers(frame.f_back))),
             catches_exceptions=any(map(_may_catch, _callers(frame.f_back))),
+            has_stop_condition=arguments.get("should_stop") is not None,
         )
 
 
