@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import importlib.util
 import inspect
 import os
 import re
@@ -13,9 +14,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
-T = TypeVar("T")
+from metisfl.user_code import given_class
 
 _FILE_AND_CLASS = re.compile(r"(?:\./)?((?:\w+/)*\w+)\.py:(\w+)")
 
@@ -48,7 +49,7 @@ class CodeError(Exception):
 
 
 @dataclass(frozen=True)
-class ClassKind(Generic[T]):
+class ClassKind[T]:
     """A base class that users derive from. `path`: where they import it from. `noun`: what a subclass is called in
     messages. `component`: the part of the spec whose image or ConfigMap has the code."""
 
@@ -83,6 +84,9 @@ class ClassKind(Generic[T]):
 
         Raises CodeError, which distinguishes a missing module, a missing dependency of it, and an error in its code.
         """
+        given = importlib.util.find_spec(module_name) if module_name == given_class.MODULE else None
+        if given and given.origin and given_class.is_for_another_python(Path(given.origin).parent):
+            raise CodeError(f"entrypoint {entrypoint}: {given_class.FOR_ANOTHER_PYTHON}")
         try:
             return importlib.import_module(module_name)
         except ModuleNotFoundError as error:

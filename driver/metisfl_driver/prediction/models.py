@@ -22,6 +22,7 @@ from metisfl.sites.floors import MIN_COUNT
 from metisfl.spec.derived import Recipe, input_columns, read_table, recipe_of
 from metisfl.tables.preparation import Preparation, is_missing
 from metisfl.text import listed, plural
+from metisfl.user_code import given_class
 from metisfl.user_code.entrypoints import explain
 from metisfl.user_code.kept_code import CodeCopy
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
@@ -435,6 +436,8 @@ def _code_of(
 def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: bool) -> tuple[type[Learner], Predictor]:
     """Import the learner's class, and let it build the model. Raises PredictionError."""
     advice = "\nThis is the run's copy of the code. To use the project as it is today, add --current-code"
+    if result.settings.entrypoint.startswith(f"{given_class.MODULE}:"):
+        advice = ""  # Only the run has the class of a notebook.
     where = f"the run has no copy of it, and it is not in {result.project}; name its folder with --project"
     try:
         try:
@@ -589,7 +592,7 @@ def checked_outputs(
             f"return {expected}"
         )
     if not (is_finite := np.isfinite(values).reshape(len(names), -1).all(axis=1)).all():
-        raise PredictionError(f"the prediction for {prefix}{names[is_finite.argmin()]} is not a finite number")
+        raise PredictionError(f"the prediction for {prefix}{names[int(is_finite.argmin())]} is not a finite number")
     if classes and (values.min() < 0 or np.abs(values.sum(axis=1) - 1).max() > _SUM_TOLERANCE):
         raise PredictionError("the predictor must return probabilities whose sum is 1; apply softmax to logits")
     return values

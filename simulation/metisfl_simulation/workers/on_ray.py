@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 import ray
 
 from metisfl.host.search_path import put_standard_library_first
+from metisfl.user_code import given_class
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_simulation.errors import SimulationError
 from metisfl_simulation.states import write_state
@@ -115,7 +116,7 @@ def _code_in(folders: Iterable[Path]) -> dict[str, bytes]:
     """
     files: dict[str, Path] = {}
     for folder in folders:
-        source_files = [*folder.glob("*.py"), *folder.glob("given_learner.pickle")]
+        source_files = [*folder.glob("*.py"), *folder.glob(given_class.PICKLE)]
         for init_file in folder.glob("*/__init__.py"):
             source_files += init_file.parent.rglob("*.py")
         for file in source_files:

@@ -15,6 +15,7 @@ import pytest
 from jupyter_client.manager import KernelManager, start_new_kernel
 
 import metisfl
+from metisfl.user_code import given_class
 from tests.support.local_runs import processes_of
 from tests.support.waiting import HANG_SECONDS, eventually
 
@@ -83,6 +84,25 @@ except metisfl.RunError as error:
     assert "\nround 2/2: " in out
     assert out.splitlines()[-2] == "True 2 1 2 True"
     assert out.splitlines()[-1].startswith("federation.yaml: spec.training.epochs: 0 ")
+
+
+def test_a_class_of_another_python_is_refused_until_the_script_gives_it_again(folder: Path) -> None:
+    def rounds(resume: bool) -> str:
+        call = f'print(metisfl.run("federation.yaml", Line, output="out", resume={resume}).rounds)'
+        out, err = program(folder, call).communicate(timeout=HANG_SECONDS)
+        return out.splitlines()[-1] if out else err
+
+    assert rounds(resume=False) == "3"
+    model = (folder / "out" / "model.safetensors").read_bytes()
+    stored = folder / "out" / "source" / given_class.PICKLE
+    stored.write_bytes(stored.read_bytes().replace(given_class.MARK, b"cpython-311"))
+
+    with pytest.raises(metisfl.PredictionError, match=r"stored by another version of Python.* is repeated$"):
+        metisfl.load(folder / "out")
+
+    assert rounds(resume=True) == "3"
+    assert stored.read_bytes().endswith(given_class.MARK)
+    assert (folder / "out" / "model.safetensors").read_bytes() == model
 
 
 def test_ctrl_c_in_a_script_ends_the_run_and_then_the_script(folder: Path) -> None:

@@ -13,8 +13,8 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
-_MODULE = "given_learner"
-_PICKLE = "given_learner.pickle"
+from metisfl.user_code.given_class import MARK, MODULE, PICKLE
+
 _CachedFunction: Any = type(functools.cache(len))
 _LOADER = '''"""The learner class that was given to metisfl.run."""
 
@@ -67,7 +67,7 @@ def code_of(learner: type) -> LearnerCode:
             "uses a variable of this program that cannot be pickled: create that in the learner's constructor"
         ) from error
     name = learner.__name__ if learner.__name__.isascii() else "Learner"
-    return LearnerCode(f"{_MODULE}:{name}", {f"{_MODULE}.py": _loader_source(learner, name), _PICKLE: pickled})
+    return LearnerCode(f"{MODULE}:{name}", {f"{MODULE}.py": _loader_source(learner, name), PICKLE: pickled + MARK})
 
 
 def learner_of_program(entrypoint: str) -> type | None:
@@ -146,4 +146,4 @@ def _loader_source(learner: type, name: str) -> str:
     # Learners are forked from a process that has already imported the modules that this module imports.
     base_modules = {base.__module__ for base in learner.__mro__} - {"builtins", "abc", "__main__"}
     imports = "".join(f"import {module}\n" for module in sorted(base_modules))
-    return _LOADER.format(imports=imports, name=name, file=_PICKLE)
+    return _LOADER.format(imports=imports, name=name, file=PICKLE)

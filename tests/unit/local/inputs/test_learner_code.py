@@ -4,6 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
+
+import pytest
+
+from metisfl.user_code.given_class import MARK, PICKLE, is_for_another_python
 
 SCRIPT = """
 import multiprocessing
@@ -40,6 +45,22 @@ def test_processes_that_a_learner_spawns_find_the_classes_and_functions_of_the_s
     subprocess.run([sys.executable, "-c", SCRIPT], cwd=tmp_path, check=True, timeout=60)
     learner = [sys.executable, "-c", "from given_learner import Mine; Mine().train()"]
     assert subprocess.check_output(learner, cwd=tmp_path, text=True, timeout=90).split() == ["True", "6"]
+
+
+@pytest.mark.parametrize(("mark", "expected"), [(MARK, False), (b"cpython-399", True), (b"", False)])
+def test_a_stored_class_is_for_the_python_of_its_mark_or_else_of_its_bytecode(tmp_path, mark, expected):
+    subprocess.run([sys.executable, "-c", SCRIPT], cwd=tmp_path, check=True, timeout=60)
+    file = tmp_path / PICKLE
+    assert file.read_bytes().endswith(MARK)
+    file.write_bytes(file.read_bytes().removesuffix(MARK) + mark)
+
+    assert is_for_another_python(tmp_path) == expected
+
+
+def test_a_class_that_python_3_11_has_stored_without_a_mark_is_recognised(tmp_path):
+    (tmp_path / PICKLE).write_bytes(Path(__file__).with_name("class_of_python_3_11.pickle").read_bytes())
+
+    assert is_for_another_python(tmp_path)
 
 
 PACKAGE = """
