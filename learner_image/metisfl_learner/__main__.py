@@ -24,7 +24,7 @@ from metisfl_learner.process.settings import Settings
 from metisfl_learner.script.job import ScriptError
 from metisfl_learner.script.learner import ScriptLearner
 from metisfl_learner.user_code.checks import RaisedError
-from metisfl_learner.user_code.loading import EntrypointError
+from metisfl_learner.user_code.loading import EntrypointError, preload_in_workers
 from metisfl_learner.user_code.worker import Worker
 
 _NO_MESSAGE = "the learner was killed or has crashed; see its log"
@@ -48,6 +48,7 @@ def main() -> int:
     logging.getLogger().handlers[0].addFilter(add_advice)
     # The operator's pods have their GPUs to themselves. Elsewhere, a learner inherits the variables that share one.
     set_library_defaults(NO_CALLS_HOME)
+    preload_in_workers(settings.entrypoint)
     keep_chunk_memory(one_arena=False)
     if child.fork_server is not None:  # It shares the machine with the other learners of a run.
         child.wait_for_turn()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import multiprocessing
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -43,6 +44,15 @@ def load_class(entrypoint: str, where: str = "") -> type[Learner]:
         if error.__cause__ is not None:
             advise(error.__cause__)
         raise EntrypointError(str(error), error.__cause__) from error.__cause__
+
+
+def preload_in_workers(entrypoint: str) -> None:
+    """Let the server that forks a `DataLoader`'s workers import the entrypoint's module, as it does a program's own.
+
+    Otherwise, each worker would import the framework again in every epoch. Call this only in a process that the project
+    starts.
+    """
+    multiprocessing.set_forkserver_preload([entrypoint.partition(":")[0]])
 
 
 def construct(entrypoint: str, learner_class: Callable[[LearnerContext], Learner], context: LearnerContext) -> Learner:

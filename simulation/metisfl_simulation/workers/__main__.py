@@ -26,6 +26,7 @@ def main() -> None:
     child.wait_for_turn()
 
     with rare_collections():
+        from metisfl_learner.user_code.loading import preload_in_workers
         from metisfl_simulation.workers.runner import Runner
         from metisfl_simulation.workers.shared_memory import SharingConnection
 
@@ -37,6 +38,7 @@ def main() -> None:
     with connection, child.until_stopped(connection):
         coordination = SharingConnection(connection)
         setup, scratch = coordination.receive()
+        preload_in_workers(setup.federation.spec.learner.entrypoint)
         runner = Runner(setup, scratch, coordination.allocate)
         coordination.send(None)
         coordination.send(runner.run(*coordination.receive()))

@@ -15,6 +15,7 @@ import ray
 from metisfl.host.search_path import put_standard_library_first
 from metisfl.user_code import given_class
 from metisfl_learner.updates.results import ReceivedModel
+from metisfl_learner.user_code.loading import preload_in_workers
 from metisfl_simulation.errors import SimulationError
 from metisfl_simulation.states import write_state
 from metisfl_simulation.workers.jobs import Answer, Job, Setup, Version
@@ -93,6 +94,7 @@ class _Actor:
         write_state(scratch / "code", code, {})
         sys.path.insert(0, str(scratch / "code"))
         put_standard_library_first(setup.federation.spec.learner.entrypoint)
+        preload_in_workers(setup.federation.spec.learner.entrypoint)
         self._runner = Runner(setup, scratch)
 
     def run(self, job: Job, model: ReceivedModel | None) -> Answer:

@@ -6,6 +6,7 @@ import pytest
 
 import metisfl
 from metisfl_driver.local.python_api import definition_of
+from tests.support import commands
 from tests.support.last_value import LastValue
 
 LEARNER = """
@@ -58,6 +59,46 @@ def test_replicas_that_split_one_table_without_a_seed(tmp_path, monkeypatch):
     assert warnings["SettingsChanged"] == "from round 3, training.learningRate is 0.05 instead of 0.3"
     assert warnings["SettingsChanged"] in second.summary
     assert warnings["SettingsChanged"] in second.report.read_text()
+
+
+WITH_WORKERS = """
+import multiprocessing, os
+import numpy as np
+from metisfl_learner.adapters.numpy import NumpyLearner
+
+IMPORTER = os.getpid()
+
+def has_imported():
+    return IMPORTER == os.getpid()
+
+class Site(NumpyLearner):
+    def __init__(self, context):
+        x = np.arange(40.0).reshape(-1, 1)
+        super().__init__(context, {"w": np.zeros(1)}, (x[20:], x[20:]), (x[:20], x[:20]))
+
+    def gradient(self, weights, x, y):
+        with multiprocessing.Pool(1) as workers:
+            assert not workers.apply(has_imported)
+        return {"w": np.ones(1)}
+
+    def measure(self, weights, x, y):
+        return {"w": weights["w"][0]}
+"""
+
+
+@pytest.mark.parametrize("command", ["run", "simulate"])
+def test_the_workers_of_a_learner_do_not_import_its_module_again(command, tmp_path):
+    (tmp_path / "with_workers.py").write_text(WITH_WORKERS)
+    spec = {
+        "learner": {"entrypoint": "with_workers:Site"},
+        "learnerGroups": [{"name": "site"}],
+        "termination": {"maxRounds": 1},
+    }
+    federation = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "own"}, "spec": spec}
+    (tmp_path / "federation.yaml").write_text(json.dumps(federation))
+    # A forked command would not have Python's default way to start a process.
+    done = commands.run([command, ".", "--output", "out"], tmp_path, forked=False)
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_a_class_needs_no_entrypoint():
