@@ -17,16 +17,18 @@ import kopf
 from metisfl.spec import PLURAL
 from metisfl_operator.api_server.kinds import WATCHED
 from metisfl_operator.api_server.kube import PAGE_SIZE
+from metisfl_operator.api_server.tls import Connection
 from metisfl_operator.runtime import Runtime
 from metisfl_operator.settings import Settings
 from metisfl_operator.watching.resync import RETRY_SECONDS, STALE_SECONDS
 
 
 @kopf.on.login()
-def login(**kwargs: Any) -> kopf.ConnectionInfo | None:
+def login(**kwargs: Any) -> Connection | None:
     """Use the pod's service account, or the kubeconfig if there is none, regardless of which client libraries are
     installed."""
-    return kopf.login_with_service_account(**kwargs) or kopf.login_with_kubeconfig(**kwargs)
+    found = kopf.login_with_service_account(**kwargs) or kopf.login_with_kubeconfig(**kwargs)
+    return Connection(**vars(found)) if found else None
 
 
 # These log every event and request, which would hide the reconciler's messages about changes.

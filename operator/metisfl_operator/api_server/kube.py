@@ -17,6 +17,7 @@ from kubernetes.dynamic import DynamicClient
 
 from metisfl_operator.api_server.api_versions import MOVED, NEWER_FIELDS, ApiVersions, plurals, without_newer_fields
 from metisfl_operator.api_server.kinds import KINDS
+from metisfl_operator.api_server.tls import Connection
 from metisfl_operator.names import FIELD_MANAGER
 from metisfl_operator.resources.metadata import Manifest
 
@@ -98,7 +99,11 @@ class KubeClient:
             config.load_incluster_config(client_configuration=settings)
         except config.ConfigException:
             config.load_kube_config(client_configuration=settings)
-        return cls.over(client.ApiClient(settings))
+        api_client = client.ApiClient(settings)
+        connection = Connection(server=settings.host, ca_path=settings.ssl_ca_cert, insecure=not settings.verify_ssl)
+        # The client has no setting for a context.
+        api_client.rest_client.pool_manager.connection_pool_kw["ssl_context"] = connection.as_ssl_context()
+        return cls.over(api_client)
 
     @classmethod
     def over(cls, api_client: client.ApiClient) -> KubeClient:
