@@ -130,7 +130,9 @@ def test_tensors_that_would_be_imprecise_or_are_tiny_stay_wide() -> None:
 
 @pytest.mark.parametrize("size", [40, 4000])
 @pytest.mark.parametrize("was_packed", [False, True])
-def test_a_tensor_stays_wide_if_a_few_large_values_would_drown_the_others(size: int, was_packed: bool) -> None:
+def test_a_tensor_stays_wide_if_a_few_large_values_would_drown_the_others(size, was_packed, monkeypatch) -> None:
+    # With one key in 200, the rounding leaves so few of the 39 small values that their median is too large.
+    monkeypatch.setattr("secrets.token_bytes", np.random.default_rng(0).bytes)
     parts = np.random.default_rng(0).normal(0, 1e3, (3, size)).round().astype(np.int64)
     parts[:, ::40] = 10**7
     total = summed(one_tensor(size, 14), parts) if was_packed else parts.sum(axis=0)

@@ -176,12 +176,12 @@ def test_the_image_keeps_its_version_if_the_one_here_needs_a_newer_python(projec
 
 
 def test_a_requirement_that_the_image_has_gets_the_version_of_this_machine(project: Write, installed) -> None:
-    installed("pillow", "11.0")
+    installed("pillow", "11.3")
     installed("viewer", "1.0", "Requires-Dist: pillow")
     installed("old_viewer", "1.0", "Requires-Dist: pillow<12")
-    assert listing(project, "pillow") == ["pods install pillow==11.0"]
+    assert listing(project, "pillow") == ["pods install pillow==11.3"]
     assert listing(project, "viewer") == ["pods install viewer==1.0"]
-    assert listing(project, "old_viewer") == ["pods install old-viewer==1.0, pillow==11.0"]
+    assert listing(project, "old_viewer") == ["pods install old-viewer==1.0, pillow==11.3"]
 
 
 def test_the_image_keeps_its_version_if_its_other_packages_refuse_the_one_here(project: Write, installed) -> None:
