@@ -37,6 +37,10 @@ _ADVICE = {
         "data with x.float() or x.astype('float32')"
     ),
     r"before Module.__init__\(\) call": "call super().__init__() in the first line of your module's constructor",
+    r"^PicklingError: Can't pickle (local object|<function <lambda>)": (
+        "the workers of a DataLoader cannot get a lambda or a local function. Define it at the top of a module, or "
+        'pass multiprocessing_context="fork"'
+    ),
     r"^(IndentationError|TabError)": "indent all lines of a block by the same number of spaces, and use no tabs",
 }
 """Maps patterns of the frameworks' error messages to advice.

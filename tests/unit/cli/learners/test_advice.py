@@ -47,6 +47,7 @@ def check(tmp_path, monkeypatch):
         (CALL, "self.model = model", ["super().__init__(context, model, …)", "line 5: def __init__"]),
         (CALL, "self.context = context", ["super().__init__(context, model, …)"]),
         (CALL, 'context.parameters["data"]', ["parameters: {data: VALUE}", 'line 8: context.parameters["data"]']),
+        (CALL, "import pickle; pickle.dumps(lambda: x)", ['multiprocessing_context="fork"']),
         ("  model =", "   model =", ["indent all lines", "line 7: model = torch"]),
     ],
 )
