@@ -15,8 +15,9 @@ PICKLE = f"{MODULE}.pickle"
 MARK = f"cpython-{sys.version_info.major}{sys.version_info.minor}".encode()
 
 FOR_ANOTHER_PYTHON = (
-    "the class was stored by another version of Python. To store it again, repeat the call of metisfl.run or "
-    "metisfl.simulate with the class, the run's folder as output, and resume=True. No finished round is repeated"
+    f"the class was stored by another version of Python. To use the model, save the unchanged class as {MODULE}.py in "
+    "a folder, and add --project FOLDER --current-code. To train further, repeat the call of metisfl.run or "
+    "metisfl.simulate with resume=True"
 )
 
 _STARTS = {b"cpython-314": rb"(?:..)*?\x80\x00[^\x00]", b"cpython-315": rb"(?:..)*?\x80\x00\x00"}

@@ -18,7 +18,6 @@ from metisfl.host.disks import DiskError
 from metisfl.host.extras import LOCAL, lacking
 from metisfl.project.study import Study
 from metisfl.spec import FederationFile, SpecError
-from metisfl.user_code import given_class
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.variables import ControllerVariable, LearnerVariable
 from metisfl.wire.model_files import final_file
@@ -118,10 +117,7 @@ def _check_call(*, resume: bool, has_output: bool, has_archive: bool) -> None:
 
 
 def earlier_outcome(definition: Definition, study: Study, folder: RunFolder) -> Outcome | None:
-    """Return the outcome of the run in a folder, if it is complete, and had this spec and code. Raises OSError.
-
-    If another Python has stored that run's class, the given one replaces it, so that the model can be used again.
-    """
+    """Return the outcome of the run in a folder, if it is complete, and had this spec and code. Raises OSError."""
     spec = with_seed(definition.federation, resumed=folder).spec
     with suppress(SummaryError):
         record = read_record(folder.summary)
@@ -130,11 +126,7 @@ def earlier_outcome(definition: Definition, study: Study, folder: RunFolder) -> 
         # The summaries of earlier releases have another default for the volume, which only exists in a cluster.
         controller = record.federation.spec.controller.model_copy(update={"storage": spec.controller.storage})
         has_same_spec = record.federation.spec.model_copy(update={"controller": controller}) == spec
-        if not is_complete or not has_same_spec or not folder.history.exists():
-            return None
-        if given_class.PICKLE in definition.source and given_class.is_for_another_python(folder.source):
-            folder.write_source(definition.source)
-        elif definition.source:
+        if not is_complete or not has_same_spec or definition.source or not folder.history.exists():
             return None
         with closing(sqlite3.connect(folder.history)) as history:
             latest = CodeHistory.read(history).latest

@@ -425,7 +425,10 @@ def _code_of(
     reads.expected |= {path.resolve() for path in (*own, result.model) if path}
     reads.watched = [result.project.resolve(), Path.cwd()]
     if not is_kept:
-        with current_code(result.provenance, result.settings.entrypoint, [*own, result.project], reads):
+        # A project's file of that name replaces a stored class that this Python cannot run.
+        has_class = (result.project / f"{given_class.MODULE}.py").is_file()
+        folders = [result.project] if has_class else [*own, result.project]
+        with current_code(result.provenance, result.settings.entrypoint, folders, reads):
             yield parameters
         return
     is_project = any((result.project / name).is_file() for name in result.settings.code.files)
@@ -437,7 +440,7 @@ def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: b
     """Import the learner's class, and let it build the model. Raises PredictionError."""
     advice = "\nThis is the run's copy of the code. To use the project as it is today, add --current-code"
     if result.settings.entrypoint.startswith(f"{given_class.MODULE}:"):
-        advice = ""  # Only the run has the class of a notebook.
+        advice = ""  # A project does not have the class of a notebook.
     where = f"the run has no copy of it, and it is not in {result.project}; name its folder with --project"
     try:
         try:

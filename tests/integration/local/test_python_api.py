@@ -16,6 +16,7 @@ from jupyter_client.manager import KernelManager, start_new_kernel
 
 import metisfl
 from metisfl.user_code import given_class
+from tests.support import commands
 from tests.support.local_runs import processes_of
 from tests.support.waiting import HANG_SECONDS, eventually
 
@@ -86,23 +87,40 @@ except metisfl.RunError as error:
     assert out.splitlines()[-1].startswith("federation.yaml: spec.training.epochs: 0 ")
 
 
-def test_a_class_of_another_python_is_refused_until_the_script_gives_it_again(folder: Path) -> None:
-    def rounds(resume: bool) -> str:
+PREDICTOR = """
+    @classmethod
+    def create_predictor(cls, trained):
+        from metisfl_learner import NewExample, Predictor
+        def read(path):
+            return [NewExample("one", np.ones(1, np.float32))]
+        return Predictor(lambda inputs: predicted(trained.weights, np.stack(inputs)), read=read)
+"""
+
+
+def test_a_class_of_another_python_is_refused_and_kept_and_a_project_can_provide_it(folder: Path) -> None:
+    def run(resume: bool) -> str:
         call = f'print(metisfl.run("federation.yaml", Line, output="out", resume={resume}).rounds)'
-        out, err = program(folder, call).communicate(timeout=HANG_SECONDS)
-        return out.splitlines()[-1] if out else err
+        out, err = program(folder, PREDICTOR + call).communicate(timeout=HANG_SECONDS)
+        return err or out.splitlines()[-1]
 
-    assert rounds(resume=False) == "3"
-    model = (folder / "out" / "model.safetensors").read_bytes()
+    assert run(resume=False) == "3"
     stored = folder / "out" / "source" / given_class.PICKLE
-    stored.write_bytes(stored.read_bytes().replace(given_class.MARK, b"cpython-311"))
-
-    with pytest.raises(metisfl.PredictionError, match=r"stored by another version of Python.* is repeated$"):
+    earlier = stored.read_bytes().replace(given_class.MARK, b"cpython-311")
+    stored.write_bytes(earlier)
+    with pytest.raises(metisfl.PredictionError, match=r"stored by another version of Python.* resume=True$"):
         metisfl.load(folder / "out")
 
-    assert rounds(resume=True) == "3"
-    assert stored.read_bytes().endswith(given_class.MARK)
-    assert (folder / "out" / "model.safetensors").read_bytes() == model
+    # The script may have been edited since, so its class must not replace the one that made the model.
+    assert "nothing to resume" in run(resume=True)
+    assert stored.read_bytes() == earlier
+
+    project = folder / "project"
+    project.mkdir()
+    (project / "given_learner.py").write_text(LEARNER + PREDICTOR)
+    options = ["--project", project, "--current-code"]
+    done = commands.run(["predict", "out", "federation.yaml", *options], folder)
+    assert done.returncode == 0, done.stderr
+    assert float(done.stdout.removeprefix("one: ")) == pytest.approx(2, abs=0.01)
 
 
 def test_ctrl_c_in_a_script_ends_the_run_and_then_the_script(folder: Path) -> None:
