@@ -15,6 +15,7 @@ import click
 
 from metisfl import faults
 from metisfl.text import listed
+from metisfl.user_code import given_class
 from metisfl_cli.extras import require
 from metisfl_cli.options import model_option
 from metisfl_cli.parameters import parameters_option
@@ -246,7 +247,9 @@ def _export_predictor(request: _Request, result: StoredResult, folder: Path) -> 
                 context = context_without_data(trained.parameters)
                 export_predictor(predictor, trained, learner_class.framework, folder, context, merge=request.merge)
             needs_code = True
-    has_code = needs_code and bool(result.settings.code.files) and not request.current_code
+    # The copy of a notebook's run lacks the class, and has whatever other scripts lay beside the notebook.
+    is_in_copy = bool(result.settings.code.files) and not given_class.is_entrypoint(result.settings.entrypoint)
+    has_code = needs_code and is_in_copy and not request.current_code
     if has_code:
         result.settings.code.write(folder / "code")
     if not request.is_onnx:

@@ -16,12 +16,17 @@ MARK = f"cpython-{sys.version_info.major}{sys.version_info.minor}".encode()
 
 FOR_ANOTHER_PYTHON = (
     f"the class was stored by another version of Python. To use the model, save the unchanged class as {MODULE}.py in "
-    "a folder, and add --project FOLDER --current-code. To train further, repeat the call of metisfl.run or "
-    "metisfl.simulate with resume=True"
+    "the project's folder, and add --current-code or current_code=True. To train further, repeat the call of "
+    "metisfl.run or metisfl.simulate with resume=True"
 )
 
 _STARTS = {b"cpython-314": rb"(?:..)*?\x80\x00[^\x00]", b"cpython-315": rb"(?:..)*?\x80\x00\x00"}
 """Matches bytecode up to the instruction RESUME, which has another number before 3.14, and a cache in 3.15."""
+
+
+def is_entrypoint(entrypoint: str) -> bool:
+    """Return whether an entrypoint names a given class."""
+    return entrypoint.startswith(f"{MODULE}:")
 
 
 def is_for_another_python(folder: Path) -> bool:

@@ -14,10 +14,11 @@ from metisfl.host.search_path import put_standard_library_first
 from metisfl.launcher.parent import temporary_folder
 from metisfl.project.overlay import link_missing, overlay
 from metisfl.text import listed
+from metisfl.user_code import given_class
 from metisfl.user_code.code_digest import OWN_PACKAGES, SHOWN_DIGITS, code_of
 from metisfl.user_code.kept_code import CodeCopy
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
-from metisfl_driver.prediction import Notify
+from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.reads import FileReads, absolute_path, is_installed
 from metisfl_driver.prediction.stored import Provenance
 
@@ -26,16 +27,20 @@ from metisfl_driver.prediction.stored import Provenance
 def kept_code(provenance: Provenance, copy: CodeCopy, project: Path | None, reads: FileReads) -> Iterator[Path]:
     """Let the block import the run's copy of the code, and yield its folder. The project's other files appear in it.
 
-    If the copy has settings files, the block gets a working folder in which relative paths lead to them.
+    If the copy has settings files, the block gets a working folder in which relative paths lead to them. Raises
+    PredictionError if the run has a class that this Python cannot run.
     """
+    run = provenance.folder
+    if run and given_class.is_entrypoint(copy.entrypoint) and given_class.is_for_another_python(run.source):
+        raise PredictionError(given_class.FOR_ANOTHER_PYTHON)
     if copy.entrypoint != SCRIPT:  # A script's learners report the digest of the class that runs it.
         _warn_if_other(provenance, copy.code.sha256, "the run's copy of the code", reads.notify)
     projects = [project.resolve()] if project else []
     with ExitStack() as stack:
         base = projects[0] if projects else stack.enter_context(temporary_folder("metisfl-"))
         folder = stack.enter_context(overlay(copy.code.contents, base, reads.notify))
-        if provenance.folder:
-            link_missing(provenance.folder.source.absolute(), folder)  # The class of a notebook is only there.
+        if run:
+            link_missing(run.source.absolute(), folder)  # The class of a notebook is only there.
         reads.expected.add(folder)
         reads.projects = projects
         reads.copies |= {root / name: content for root in projects for name, content in copy.code.settings.items()}

@@ -439,7 +439,7 @@ def _code_of(
 def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: bool) -> tuple[type[Learner], Predictor]:
     """Import the learner's class, and let it build the model. Raises PredictionError."""
     advice = "\nThis is the run's copy of the code. To use the project as it is today, add --current-code"
-    if result.settings.entrypoint.startswith(f"{given_class.MODULE}:"):
+    if given_class.is_entrypoint(result.settings.entrypoint):
         advice = ""  # A project does not have the class of a notebook.
     where = f"the run has no copy of it, and it is not in {result.project}; name its folder with --project"
     try:

@@ -109,18 +109,27 @@ def test_a_class_of_another_python_is_refused_and_kept_and_a_project_can_provide
     stored.write_bytes(earlier)
     with pytest.raises(metisfl.PredictionError, match=r"stored by another version of Python.* resume=True$"):
         metisfl.load(folder / "out")
+    with pytest.raises(metisfl.PredictionError, match="another version of Python"), metisfl.open_model(folder / "out"):
+        pass
 
     # The script may have been edited since, so its class must not replace the one that made the model.
     assert "nothing to resume" in run(resume=True)
     assert stored.read_bytes() == earlier
 
-    project = folder / "project"
-    project.mkdir()
-    (project / "given_learner.py").write_text(LEARNER + PREDICTOR)
-    options = ["--project", project, "--current-code"]
-    done = commands.run(["predict", "out", "federation.yaml", *options], folder)
+    (folder / "given_learner.py").write_text(LEARNER + PREDICTOR)
+    done = commands.run(["predict", "out", "federation.yaml", "--current-code"], folder)
     assert done.returncode == 0, done.stderr
     assert float(done.stdout.removeprefix("one: ")) == pytest.approx(2, abs=0.01)
+
+
+def test_the_export_of_a_scripts_class_does_not_have_the_scripts_beside_it(folder: Path) -> None:
+    (folder / "unrelated.py").write_text("import this")
+    script = program(folder, PREDICTOR + 'metisfl.run("federation.yaml", Line, output="out")')
+    assert script.communicate(timeout=HANG_SECONDS)[1] == ""
+    done = commands.run(["model", "export", "out", "-o", "exported"], folder)
+    assert done.returncode == 0, done.stderr
+    assert list((folder / "exported").glob("*.safetensors"))
+    assert not list((folder / "exported").rglob("*.py"))
 
 
 def test_ctrl_c_in_a_script_ends_the_run_and_then_the_script(folder: Path) -> None:
