@@ -7,10 +7,8 @@ from pathlib import Path
 from tests.support.waiting import HANG_SECONDS
 
 
-def run(folder: Path, *arguments: str) -> str:
+def run(folder: Path, *arguments: str, seconds: float = HANG_SECONDS) -> str:
     """Returns what Python prints."""
-    done = subprocess.run(
-        [sys.executable, *arguments], cwd=folder, capture_output=True, text=True, timeout=HANG_SECONDS
-    )
+    done = subprocess.run([sys.executable, *arguments], cwd=folder, capture_output=True, text=True, timeout=seconds)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout

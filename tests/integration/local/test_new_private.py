@@ -13,6 +13,7 @@ from sklearn.metrics import roc_auc_score
 
 import metisfl
 from tests.integration.local.interpreter import run
+from tests.support.waiting import HANG_SECONDS
 
 SHARED = ("--set=privacy.secureAggregation.type=Masks", "--set=privacy.differentialPrivacy.sharedNoise.colluders=1")
 
@@ -89,9 +90,12 @@ def test_a_model_with_far_too_few_events_is_kept_with_a_caveat(tmp_path: Path) -
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1200)
 def test_the_price_has_a_row_for_each_budget(tmp_path: Path) -> None:
+    """The command runs several federations, which take longer than HANG_SECONDS beside other tests."""
     patients(1500, 0)[["age", "smoker", "pressure"]].to_csv(tmp_path / "rows.csv", index=False)
-    told = run(tmp_path, "-m", "metisfl", "price", "--data", "rows.csv", "--target", "pressure", "--public")
+    arguments = ["price", "--data", "rows.csv", "--target", "pressure", "--public"]
+    told = run(tmp_path, "-m", "metisfl", *arguments, seconds=3 * HANG_SECONDS)
     errors = {label: float(rmse) for label, rmse in re.findall(r"^(ε = \d|no \w+) +([\d.]+)", told, re.MULTILINE)}
     assert list(errors) == ["ε = 1", "ε = 3", "ε = 8", "no privacy", "no inputs"]
     assert [errors["ε = 8"], errors["no privacy"], errors["no inputs"]] == pytest.approx([5, 5, 9], rel=0.2)
