@@ -34,7 +34,10 @@ class Package:
     requirement: str
     others: tuple[str, ...] = ("numpy",)
     pythons: tuple[str, ...] = ()
-    """Interpreters that it has wheels for, where it names the wrong one itself. None: that which runs this will do."""
+    """The interpreters that it has wheels for. If this is empty, it uses the one that runs the benchmark."""
+
+    excludes_python: bool = False
+    """Whether its metadata exclude that interpreter, although it works there."""
 
     @property
     def name(self) -> str:
@@ -42,10 +45,12 @@ class Package:
 
 
 PEERS = {
-    "metisfl_cpp": Package("metisfl==1.0.0", ("grpcio", "protobuf<5"), ("python3.10", "python3.9")),
+    "metisfl_cpp": Package(
+        "metisfl==1.0.0", ("grpcio", "protobuf<5"), ("python3.10", "python3.9"), excludes_python=True
+    ),
     "flower": Package("flwr==1.42.0", ("flwr[simulation]", "numpy")),
     "nvflare": Package("nvflare==2.9.0"),
-    "pfl": Package("pfl==0.6.0"),
+    "pfl": Package("pfl==0.6.0", excludes_python=True),
 }
 
 
@@ -77,7 +82,7 @@ def python_of(system: str, tell: Callable[[str], None]) -> Path:
     tell(f"installing {requirement}, a minute or two")
     _install([base, "-m", "venv", "--clear", str(folder)], requirement)
     pip = [str(python), "-m", "pip", "install", "--quiet"]
-    if package.pythons:
+    if package.excludes_python:
         # Alone: pip would ignore what the packages that it needs say of Python, too.
         _install([*pip, "--ignore-requires-python", "--no-deps", requirement], requirement)
     _install([*pip, requirement, *package.others], requirement)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from typing import Any
 
@@ -66,6 +67,7 @@ def _dataset(learner: int) -> Dataset:
 
 
 if __name__ == "__main__":
+    asyncio.set_event_loop(asyncio.new_event_loop())  # pfl-research expects that Python creates one.
     learners = FederatedDataset(_dataset, get_user_sampler("minimize_reuse", list(range(CASE.learners))))
     EvaluatingFedAvg().run(
         # The built-in evaluation only runs in the first round, which is not timed.

@@ -1,5 +1,6 @@
 """pfl-research with its own FedAvg. `torchrun` starts this module once for each worker."""
 
+import asyncio
 import os
 import time
 
@@ -33,6 +34,7 @@ def loss(inputs, labels):
 
 
 if __name__ == "__main__":
+    asyncio.set_event_loop(asyncio.new_event_loop())  # pfl-research expects that Python creates one.
     torch.manual_seed(0)  # Each worker builds the initial model itself.
     model = work.model()
     model.loss = loss
