@@ -6,8 +6,6 @@ become plain text.
 The addresses that moved-pages.yaml lists redirect.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Makes the `Analysis` of an entry of `spec.analyses`, and the document of its result."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any

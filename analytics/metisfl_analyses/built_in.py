@@ -1,7 +1,5 @@
 """What the built-in analyses share: which rows they use, how they read columns, and which counts they show."""
 
-from __future__ import annotations
-
 import math
 from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Both are known from the census, the first query of a study.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

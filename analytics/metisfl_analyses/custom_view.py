@@ -1,7 +1,5 @@
 """The values that a user's analysis has returned. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

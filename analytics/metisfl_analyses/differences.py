@@ -4,8 +4,6 @@ Each result hides its own small counts. But the table of all patients minus that
 a model of all sites minus one without a site has that site's events, and a model can show a count that a table rounds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Estimates as papers print them. Pure."""
 
-from __future__ import annotations
-
 import math
 from decimal import ROUND_HALF_UP, Context, Decimal, localcontext
 

@@ -1,7 +1,5 @@
 """Tails and quantiles of the normal, t, F and χ² distributions. SciPy has them, but the images do not have SciPy."""
 
-from __future__ import annotations
-
 import math
 from functools import cache
 from statistics import NormalDist

@@ -1,7 +1,5 @@
 """What the views of all types of analyses share: titles, tables, and the description of weights. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -6,8 +6,6 @@ whether a few rows carry a treatment group. The questions of the analysis itself
 in `balance`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The controller imports no module of a particular analysis. This module exports what it needs from them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 

@@ -8,8 +8,6 @@ The wide numbers of every answer begin with three of its own:
    the site's rows plus 1, without which a controller of release 0.10.0 would not apply `metisfl.disclosure`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache

@@ -3,8 +3,6 @@
 `TYPES` in `metisfl.spec.analyses` has what the spec must know about each type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol

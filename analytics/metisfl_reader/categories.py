@@ -1,7 +1,5 @@
 """Converts cells to the declared values of a category."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence

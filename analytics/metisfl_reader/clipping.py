@@ -3,8 +3,6 @@
 The federation chooses the declaration, so a refusal would answer without noise whether any row is beyond a bound.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tells numbers that are codes, such as postcodes and diagnoses, from amounts. Only drafts use this."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

@@ -4,8 +4,6 @@ A format is only drafted if the file's dates fit no other. It then becomes a par
 never guess from the rows that they happen to have.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace

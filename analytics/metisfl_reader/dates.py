@@ -1,7 +1,5 @@
 """Converts cells to dates. 03/04/2020 has two readings, so every format but ISO 8601 must be declared."""
 
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Collection, Iterable

@@ -5,8 +5,6 @@ the `csv` module. Arrow's streaming reader cannot replace that: it reads `"1"2` 
 quotation marks, takes a mark after a space for text, and can only skip a row with a separator too many at its end.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re

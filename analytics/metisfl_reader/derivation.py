@@ -1,7 +1,5 @@
 """Applies `spec.derived` and `spec.where` to the rows of a file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ A digest depends only on the values: not on the file's format, the order of rows
 declares. It decides which rows are held out, so a change here moves the rows of every run that continues.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

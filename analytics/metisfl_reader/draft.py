@@ -1,7 +1,5 @@
 """Drafts `spec.table` from one site's file."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections import Counter

@@ -1,7 +1,5 @@
 """Opens a table in any supported format. The format is recognised by the content, not by the name."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import zipfile

@@ -1,7 +1,5 @@
 """Reads tables whose columns have types: DataFrames and Parquet."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

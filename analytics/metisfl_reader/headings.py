@@ -1,7 +1,5 @@
 """Finds the row with the headings among a table's first rows, and a column among the headings."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections import Counter

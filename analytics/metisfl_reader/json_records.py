@@ -1,7 +1,5 @@
 """Reads JSON Lines, and JSON arrays of records. A record's keys are the headings, and its number is its row."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -6,8 +6,6 @@ declaration, so the codes are only read if no label contradicts them.
 A column that is read by its labels, and also has codes without one, is refused until `table.labels.COLUMN` is set.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 

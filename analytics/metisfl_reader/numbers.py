@@ -1,7 +1,5 @@
 """Converts cells to numbers. What 1,234 means is taken from the file's other numbers, or the file is refused."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress

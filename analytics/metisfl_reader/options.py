@@ -1,7 +1,5 @@
 """What a site can say about its file where the file itself is ambiguous, or differs from `spec.table`."""
 
-from __future__ import annotations
-
 import codecs
 import math
 import re

@@ -1,7 +1,5 @@
 """Finds the rows of a sheet that are not examples: notes, units, repeated headings and summaries."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

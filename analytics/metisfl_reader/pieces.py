@@ -3,8 +3,6 @@
 This works for CSV and similar text files, also with gzip, and for a Parquet file. Other formats are one piece.
 """
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Reads the declared columns of a table, and says where it does not match them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace

@@ -6,8 +6,6 @@ mark in version 5. Blanks fill the last record.
 A file must have one data set. Version 5 does not show a cut between two rows at a multiple of 80 bytes.
 """
 
-from __future__ import annotations
-
 import re
 
 from metisfl.text import listed

@@ -1,7 +1,5 @@
 """Reads the files of Stata, SPSS and SAS, with pyreadstat."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import re

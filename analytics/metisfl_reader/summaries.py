@@ -3,8 +3,6 @@
 A label alone proves little, because Max is a name, SD is a state, and a gastrectomy can be total or subtotal.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Turns the bytes of a CSV or JSON file into text."""
 
-from __future__ import annotations
-
 import codecs
 import io
 from collections.abc import Iterator

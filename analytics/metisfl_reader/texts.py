@@ -1,7 +1,5 @@
 """Turns the columns of type Text into a model's inputs, and into a site's counts of buckets. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

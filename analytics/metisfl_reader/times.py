@@ -4,8 +4,6 @@ People's habits follow the local clock, so a time is read as it is written. Only
 The time zone of the machine is never used, because it would make the result depend on where a file is read.
 """
 
-from __future__ import annotations
-
 import datetime
 import re
 

@@ -5,8 +5,6 @@ four characters of a word. Hashing hides no word that somebody can guess. Every 
 and weights that this module gives to a text, so they must never change.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections import defaultdict

@@ -4,8 +4,6 @@ The table is on the sheet with the most declared headings. Two sheets that fit e
 at least three quarters as many is the fault `RowsLost`.
 """
 
-from __future__ import annotations
-
 import io
 import warnings
 from collections.abc import Mapping, Sequence

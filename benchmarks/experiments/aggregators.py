@@ -7,8 +7,6 @@ Controllers and aggregators are the real processes. The learners send updates wi
 controller above go through a relay, which counts the bytes.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -4,8 +4,6 @@ Each run is a real federation on this machine. Its times are those in the contro
 an analysis to its result, so they exclude reading. The libraries get arrays, and run after each federation has ended.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -5,8 +5,6 @@ shares of each class follow Dirichlet(`alpha`), and the 10,000 test images are d
 the shares and the initial model.
 """
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Mapping
 from functools import cache

@@ -5,8 +5,6 @@ model for one step and evaluates it, so a round is mostly transport. The result 
 that alternate.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import statistics

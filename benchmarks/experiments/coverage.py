@@ -6,8 +6,6 @@ Each study draws held-out persons at five unequal sites, adds up the sites' sums
 The truth is computed from two million examples with NumPy and scikit-learn.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections import defaultdict
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ FOLDER has the folders `train` and `test`, each with one subfolder of photograph
 photographs among three sites, and is also that of the training.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compares rules and server optimisers on sites with very different data: python -m benchmarks.experiments.drift"""
 
-from __future__ import annotations
-
 from benchmarks.experiments.clothes import Site
 from benchmarks.experiments.runs import Settings, accuracy_cell, print_head, print_row, run
 

@@ -5,8 +5,6 @@ project's network computes the features once. For each seed, the real controller
 project's gradient steps on them, with masks. Nothing is fine-tuned.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import runpy

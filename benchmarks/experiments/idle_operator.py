@@ -6,8 +6,6 @@ requests of an idle minute in the server's audit log. Then it kills the leader w
 It needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import time

@@ -8,8 +8,6 @@ Waiting: the CPU time of the service and all its processes, while its studies wa
 trainings, and half analyses.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

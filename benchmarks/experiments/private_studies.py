@@ -10,8 +10,6 @@ In `scaling`, each site has 2,000 rows, of which it trains on 1,600. There are 2
 batches of 200 and the best of six learning rates. The AUC is that on 20,000 other rows.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 from collections.abc import Callable, Sequence

@@ -7,8 +7,6 @@ To save the start of processes, the project's learners, their gates and the cont
 With --whole, `metisfl run` trains instead.
 """
 
-from __future__ import annotations
-
 import argparse
 import copy
 import logging

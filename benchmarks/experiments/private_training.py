@@ -4,8 +4,6 @@ The first table compares budgets and amounts of data, and the second shows what 
 seed, so the figures vary.
 """
 
-from __future__ import annotations
-
 import torch
 
 from benchmarks.experiments.clothes import CLASSES, PIXELS, examples_of

@@ -1,7 +1,5 @@
 """Creates and trains the project of `metisfl new` in an experiment's folder."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ Each site has its own mix of classes, holds out a quarter of its rows, and train
 The workers import this module, so what they do not need is imported in functions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cache
 from pathlib import Path

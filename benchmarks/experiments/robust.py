@@ -1,7 +1,5 @@
 """Compares the robust rules with and without attackers: python -m benchmarks.experiments.robust"""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from benchmarks.experiments.clothes import Site

@@ -3,8 +3,6 @@
 python -m benchmarks.experiments.row_sets
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import product
 from typing import NamedTuple

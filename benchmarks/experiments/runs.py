@@ -1,7 +1,5 @@
 """Runs an experiment's federation with several seeds, and formats the results."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from functools import reduce

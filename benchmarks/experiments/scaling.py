@@ -4,8 +4,6 @@ A real controller with mutual TLS serves the learners of `metisfl bench round`. 
 gives the CPU times. Then the controller gets slow cores (`slow_cores`), while the learners keep their speed.
 """
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 import time

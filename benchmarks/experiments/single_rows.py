@@ -3,8 +3,6 @@
 python -m benchmarks.experiments.single_rows RUN TABLE.csv
 """
 
-from __future__ import annotations
-
 import io
 import sys
 import warnings

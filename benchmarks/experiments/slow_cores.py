@@ -1,7 +1,5 @@
 """Emulates a machine with many slow cores by CPU quotas. It needs root and cgroup version 1."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Measures what codecs and overlap cost in accuracy: python -m benchmarks.experiments.slow_lines"""
 
-from __future__ import annotations
-
 from benchmarks.experiments.clothes import Site
 from benchmarks.experiments.runs import Settings, accuracy_cell, print_head, print_row, run
 

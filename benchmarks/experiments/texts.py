@@ -5,8 +5,6 @@ shares of each class that are drawn from a flat Dirichlet distribution, and each
 pooled model trains on all rows of the sites, including the held-out ones.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Two ways through the same work: all models at once in one fused pass, which is w
 through staging and the ready queue of the engine, as it would arrive in a round, which is what a round gets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import tempfile

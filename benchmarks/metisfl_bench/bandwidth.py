@@ -1,7 +1,5 @@
 """Measures the memory bandwidth of this machine, with which benchmarks compare the fold."""
 
-from __future__ import annotations
-
 import math
 import time
 from typing import Any

@@ -4,8 +4,6 @@
 rounds are over the seconds of each. Nothing that arrives is parsed; messages are counted to know when a call ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

@@ -1,7 +1,5 @@
 """Certificates of a benchmark: a federation's, and one for each learner of the load."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The error bounds of the codecs as the docstrings of metisfl.wire.codecs state them, without any of its code."""
 
-from __future__ import annotations
-
 import math
 from typing import assert_never
 

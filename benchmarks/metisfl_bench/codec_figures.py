@@ -4,8 +4,6 @@ Alone: its bytes, how fast the controller's kernels and a learner's NumPy conver
 largest error as a share of the codec's bound. In rounds: over loopback, where bytes are cheap, and over a shaped link.
 """
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable

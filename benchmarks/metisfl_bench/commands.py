@@ -1,7 +1,5 @@
 """The commands of `metisfl bench`. Every one prints one JSON object on its last line with --json."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

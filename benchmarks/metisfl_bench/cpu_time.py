@@ -1,7 +1,5 @@
 """The CPU time of other processes. Linux only."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -5,8 +5,6 @@ processes, against a server that does nothing (`metisfl_bench.bare`). Then as ma
 controller and are idle, and its memory is read; all of them take part in two rounds, and it is read again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Isolates a measurement with a memory cgroup, or with a network link of a given rate."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

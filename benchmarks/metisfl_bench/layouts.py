@@ -1,7 +1,5 @@
 """Models of a given size in the shapes that aggregation is judged by; all float32, all trainable."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Callable

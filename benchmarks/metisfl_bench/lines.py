@@ -1,7 +1,5 @@
 """`metisfl bench lines`: rounds of the default set-up, in which every site has a line of its own."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import statistics

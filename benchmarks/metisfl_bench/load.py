@@ -4,8 +4,6 @@ It speaks the wire as any learner does, and does as little else as it can: uploa
 downloads are counted and thrown away.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

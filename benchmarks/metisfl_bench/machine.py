@@ -1,7 +1,5 @@
 """Describes the machine on which something was measured, without its names or paths."""
 
-from __future__ import annotations
-
 import platform
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the memory use of a process from Linux. psutil does not report the peak."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

@@ -1,7 +1,5 @@
 """What the load's learners upload: made once, shared by all, and never trained."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """`metisfl bench privacy`: what each scheme of protection costs, beside the same rounds in the clear."""
 
-from __future__ import annotations
-
 import json
 import math
 import statistics

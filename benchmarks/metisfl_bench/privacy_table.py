@@ -1,7 +1,5 @@
 """The table of schemes in docs/measurements/cost-of-privacy.md, from results of `metisfl bench privacy`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The processes of a benchmark: the real controller, and the loads. All of them end with the context they belong to."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

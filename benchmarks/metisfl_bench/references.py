@@ -5,8 +5,6 @@ the first is `serve`, it prints its port and has the model. If that is a port, i
 seconds of every cycle.
 """
 
-from __future__ import annotations
-
 import json
 import statistics
 from dataclasses import asdict, dataclass

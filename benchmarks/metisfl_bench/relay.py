@@ -5,8 +5,6 @@ Each line has a port, and all connections to that port share its rate, in each d
 windows are those of loopback. So the relay shows the cost of a protocol's round trips and queues, but not of TCP's.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

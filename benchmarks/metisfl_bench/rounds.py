@@ -1,7 +1,5 @@
 """`metisfl bench round`: whole rounds of a real controller, with learners that do no training."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """The result of `metisfl bench round` as a table for people."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

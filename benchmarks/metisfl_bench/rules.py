@@ -4,8 +4,6 @@ All uploads are whole float32 models in memory, and are aggregated at once, as a
 was folded before. Each repetition measures all rules in turn, so that a machine that gets slower is slower for all.
 """
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 import time

@@ -1,8 +1,6 @@
 """The sites of `metisfl bench lines`: real learners, each with its own connection, certificate and thread. They share a
 process only to start faster. `python -m metisfl_bench.sites` with a JSON argument."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

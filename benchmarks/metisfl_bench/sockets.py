@@ -1,7 +1,5 @@
 """What the machine itself can do: every model out and every update back over TCP connections, with or without TLS."""
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """What gRPC itself can do: every model out and every update back in the messages of a round."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -5,8 +5,6 @@ They receive, encode, mask, encrypt, merge and send with the code of real learne
 memory does not grow with their number. The last line on standard output is a JSON object with the figures.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

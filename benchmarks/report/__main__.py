@@ -1,7 +1,5 @@
 """`python -m benchmarks.report`, from the repository's root."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -4,8 +4,6 @@ The machine's speed changes from one run to the next. Another system's time is t
 project's time from the same run.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Fills the templates: that of the page of benchmarks, and that of the README's figures."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The plots of the page, as SVG. The same results give the same file, and what was not measured is not drawn."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass

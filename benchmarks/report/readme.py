@@ -1,7 +1,5 @@
 """The README's one table of speed. Each row sets this project beside one other system on the same machine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The table and the plot of `python -m benchmarks.experiments.scaling`. Each figure is the median of its runs."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Callable
 from pathlib import Path

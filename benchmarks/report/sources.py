@@ -1,7 +1,5 @@
 """Says for which commit, on which day and on which machine each result was measured."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tables from the stress test, `python -m benchmarks.compare --only stress`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from benchmarks.compare import plan

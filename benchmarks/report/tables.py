@@ -1,7 +1,5 @@
 """Tables from the results of the suite. If a benchmark was not measured or has failed, its row says so."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tables from the benchmark with learners that train, `python -m benchmarks.compare.training`."""
 
-from __future__ import annotations
-
 import statistics
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence

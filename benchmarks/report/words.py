@@ -1,7 +1,5 @@
 """Figures and tables in Markdown."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`python -m benchmarks.suite`, from the repository's root."""
 
-from __future__ import annotations
-
 import fnmatch
 import json
 import subprocess

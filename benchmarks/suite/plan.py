@@ -1,7 +1,5 @@
 """What is measured for docs/measurements/benchmarks.md: a name, also that of its file of results, and a command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Files of results: what was run, when, and what came of it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """Shows how far a copy to or from a cluster is."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

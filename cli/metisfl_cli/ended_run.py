@@ -1,7 +1,5 @@
 """Sends a local run that has ended to a tracker, without a controller."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks for optional packages that a command needs."""
 
-from __future__ import annotations
-
 import click
 
 from metisfl.host.extras import lacking

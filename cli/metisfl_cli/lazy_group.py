@@ -1,7 +1,5 @@
 """A group that imports a command when it is used, so that no command waits for the imports of the others."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from pkgutil import resolve_name
 from typing import Any

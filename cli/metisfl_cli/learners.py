@@ -1,7 +1,5 @@
 """Creates the learners of a federation in the current process instead of one process each."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

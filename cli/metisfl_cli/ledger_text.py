@@ -1,7 +1,5 @@
 """A site's ledger as text for a terminal."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The `metisfl` command: one group, one file for each command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

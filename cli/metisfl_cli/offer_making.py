@@ -1,7 +1,5 @@
 """The coordinator's side: the offers for the sites of a local run, or of a federation in a cluster."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Shows how data is distributed among learners as text. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Copies a project into the coordinator's folder, and asks the service to run it."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

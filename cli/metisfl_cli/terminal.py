@@ -1,7 +1,5 @@
 """Replaces characters that the encoding of a terminal or file does not have."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import sys

@@ -3,8 +3,6 @@
 `metisfl.exits` has its exit statuses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

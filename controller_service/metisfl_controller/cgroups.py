@@ -1,8 +1,6 @@
 """The CPUs and the memory that this process may use. A pod's limits are those of its cgroups, which os.cpu_count() and
 the machine's totals do not show."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath

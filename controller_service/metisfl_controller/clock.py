@@ -1,7 +1,5 @@
 """A clock that never goes back."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -8,8 +8,6 @@ too, so that no test can rely on them. Instead, the operator describes each grou
 asks `Sources`. In tests, `tests/support/deployed.py` passes a spec through the real ConfigMap.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Opens the state of a federation, and creates its conductor. It imports no server, because a simulation needs none."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path

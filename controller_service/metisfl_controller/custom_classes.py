@@ -1,7 +1,5 @@
 """Loads all of the user's classes that the controller runs: its rule, its selection and its analyses."""
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 from functools import cache

@@ -13,8 +13,6 @@ would not help, because the fold waits for memory. On other processors, kernels 
 on the volume.
 """
 
-from __future__ import annotations
-
 import gc
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Settings of libraries, made before they are imported."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import MutableMapping
 from importlib.metadata import version

@@ -1,7 +1,5 @@
 """The controller's Prometheus metrics. The registry is passed in; there is no global state."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterable, Mapping, Sequence
 

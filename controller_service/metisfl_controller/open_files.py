@@ -1,7 +1,5 @@
 """Limits of open files, which are needed for connections, the history, model files and uploads on disk."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -1,7 +1,5 @@
 """The controller's settings, read from the environment at startup."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass

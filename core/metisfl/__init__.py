@@ -3,8 +3,6 @@
 Its public functions run, simulate and submit federations from Python, and apply their results to new data.
 """
 
-from __future__ import annotations
-
 from metisfl_start.original import MIXED, original_is_installed
 
 __all__ = [

@@ -3,8 +3,6 @@
 Pure: nothing here sleeps or decides when to give up, so threads, event loops and state machines can all use it.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The processes return the statuses, `metisfl run` decides by them whether to rest
 reports them in conditions.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Self
 

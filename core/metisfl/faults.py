@@ -4,8 +4,6 @@ If the right action is clear, the product takes it instead, and a mere suspicion
 accepted fault is reported like a warning of its name, and the result has a caveat.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Protocol
 

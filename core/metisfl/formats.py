@@ -26,8 +26,6 @@ State directories and archives have format 2 if not all tensors are sent in each
 names, 4 if versions are encrypted, and 5 if the rule instructs learners.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Callable, Mapping

@@ -3,8 +3,6 @@
 The result's own round would flatter the federation, because a small site's model overfits earlier.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

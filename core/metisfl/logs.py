@@ -3,8 +3,6 @@
 Context (federation, learner, round) is bound once to a LoggerAdapter and added to every line that it writes.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Mapping, MutableMapping

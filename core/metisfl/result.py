@@ -1,7 +1,5 @@
 """Decides which version of a model is the result of a run. Everything that reports on a run asks this module. Pure."""
 
-from __future__ import annotations
-
 ONLY_UNTRAINED = (
     "there is no result yet, because no round was committed; the untrained version 0 can be asked for by its number"
 )

@@ -4,8 +4,6 @@ A spec's `scheme` says how updates are hidden, and its `noise` says who adds the
 (`metisfl/spec/noise.py`). The controller's package `conductor.summation` says how each scheme joins a round.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

@@ -3,8 +3,6 @@
 It does not use pydantic, whose import would delay the start of every learner.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Mapping

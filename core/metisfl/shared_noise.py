@@ -18,8 +18,6 @@ The argument has three conditions:
 - All contributors have the same z and t. So the controller chooses them, and each learner checks them.
 """
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from dataclasses import asdict, dataclass

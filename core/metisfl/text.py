@@ -1,7 +1,5 @@
 """Counts, numbers, lists and names in messages."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """How the settings of a Flower app correspond to the fields and the parameters of a Federation."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from contextlib import suppress

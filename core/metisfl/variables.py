@@ -3,8 +3,6 @@
 They are only defined here. hack/settings-docs generates the tables in docs/reference/settings.md from them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from enum import StrEnum
 from typing import Self

@@ -6,8 +6,6 @@ SOURCE is the mounted ConfigMap. FILES and PACKAGES are empty volumes, because t
 PACKAGES becomes a virtual environment that also sees the image's packages, so pip only adds what is missing.
 """
 
-from __future__ import annotations
-
 import site
 import subprocess
 import sys

@@ -4,8 +4,6 @@ It is a YAML file in the form of a Kubernetes object. With TLS it contains a pri
 only its owner may read the file. This key only allows the Enroll call, at most maxLearners times.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Annotated, Any, Literal

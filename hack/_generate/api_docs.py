@@ -1,7 +1,5 @@
 """Write docs/reference/api.md (a Federation's fields, conditions and reasons) and the tables in warnings.md."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

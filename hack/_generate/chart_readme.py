@@ -1,8 +1,6 @@
 """Write the table of values in each chart's README.md from the comments in its values.yaml, and the schema of
 `site.spec` from the model of site.yaml."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

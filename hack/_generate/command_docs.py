@@ -1,7 +1,5 @@
 """Write docs/reference/commands.md: every command of `metisfl` with its options, from the texts of `--help`."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

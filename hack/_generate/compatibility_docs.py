@@ -1,7 +1,5 @@
 """Write docs/reference/compatibility.md: which features work together, by validating a Federation with each pair."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -3,8 +3,6 @@
 The state and the result come from the operator, so they stay after a controller has stopped.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 

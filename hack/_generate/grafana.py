@@ -3,8 +3,6 @@
 Grafana shrinks the text of a stat panel until it fits. So those have fixed sizes and few values, and lists are tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from string import ascii_uppercase

@@ -1,8 +1,6 @@
 """Write manifests/rbac and manifests/operator, the chart with its default values, for `kubectl apply -k manifests`; and
 manifests/monitoring, what the chart has for Prometheus and Grafana, for `kubectl apply -k manifests/monitoring`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

@@ -1,7 +1,5 @@
 """Write the tables in docs/reference/metrics.md from the Prometheus metrics and their help texts."""
 
-from __future__ import annotations
-
 from prometheus_client import CollectorRegistry
 
 from metisfl.api.documents import WorkDocument

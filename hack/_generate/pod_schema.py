@@ -3,8 +3,6 @@
 `metisfl.spec.pod_schema` describes the notation.
 """
 
-from __future__ import annotations
-
 import json
 from importlib.resources import files
 from pathlib import Path

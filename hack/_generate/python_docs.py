@@ -1,7 +1,5 @@
 """Write docs/reference/python-api.md from docstrings. The source is only parsed, so no framework is needed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 

@@ -1,7 +1,5 @@
 """Write the tables of environment variables in docs/reference/settings.md from metisfl.variables."""
 
-from __future__ import annotations
-
 from metisfl.variables import ControllerVariable, LearnerVariable, OperatorVariable, Variable
 
 from . import ROOT, replace_between

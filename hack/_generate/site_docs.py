@@ -1,7 +1,5 @@
 """Write docs/reference/site.md: the fields of a site's policy and of `site.yaml`, from the classes that read them."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

@@ -1,7 +1,5 @@
 """This package implements the learner, the process that trains on a site's data and connects to the controller."""
 
-from __future__ import annotations
-
 # Only import modules that Python has already imported, because the standard library may not come first yet.
 import os
 import sys

@@ -1,7 +1,5 @@
 """`python -m metisfl_learner`: runs one learner. Settings come from the environment, see `settings`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Counts the pairs behind Harrell's concordance index, in O(n log² n). Pure."""
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

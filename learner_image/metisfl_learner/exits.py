@@ -1,7 +1,5 @@
 """The errors that end a learner process, and how much of their text leaves the site."""
 
-from __future__ import annotations
-
 import traceback
 
 from metisfl.exits import UNUSABLE_DATA, ConfidentialError, DataError, LearnerExit

@@ -2,8 +2,6 @@
 pip extra `images` installs. A file counts as an image if Pillow can read its format. Hidden files and folders are
 ignored."""
 
-from __future__ import annotations
-
 import os
 import unicodedata
 from collections import Counter

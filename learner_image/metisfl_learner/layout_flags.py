@@ -1,7 +1,5 @@
 """The flags that let a learner declare its tensors as the stored model of its federation has them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from metisfl.proto.v1 import controller_pb2 as pb

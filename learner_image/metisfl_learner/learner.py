@@ -4,8 +4,6 @@ Arrays are NumPy arrays, whatever framework the learner uses. A model is a mappi
 learners of a federation must have the same names, dtypes and shapes in the same order.
 """
 
-from __future__ import annotations
-
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence

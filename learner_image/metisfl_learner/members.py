@@ -4,13 +4,12 @@ A subclass may use such a name for something else by accident, as in `self.input
 start, because it could otherwise fail only after the training.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterable, Mapping, Set
 from functools import cache
 from typing import Any
 
+from metisfl.user_code.signatures import signature_of
 from metisfl.wire.input_names import NameList
 from metisfl_learner.learner import Learner
 
@@ -66,7 +65,7 @@ def _inherited_methods(bases: tuple[type, ...]) -> dict[str, inspect.Signature]:
             for name, member in vars(base).items():
                 is_abstract = getattr(member, "__isabstractmethod__", False)
                 if inspect.isfunction(member) and not name.startswith("_") and not is_abstract:
-                    methods[name] = inspect.signature(member.__get__(base))
+                    methods[name] = signature_of(member.__get__(base))
     return methods
 
 
@@ -75,7 +74,7 @@ def _takes_arguments_of(signature: inspect.Signature, method: Any) -> bool:
     keywords = {name: None for name, each in signature.parameters.items() if each.kind is each.KEYWORD_ONLY}
     positional = [None] * (len(signature.parameters) - len(keywords))
     try:
-        inspect.signature(method, follow_wrapped=False).bind(*positional, **keywords)
+        signature_of(method, follow_wrapped=False).bind(*positional, **keywords)
     except TypeError:
         return False
     return True

@@ -9,8 +9,6 @@ The module caches its most recent results, so a process that simulates thousands
 only once.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -25,8 +25,6 @@ predictions to its `add_…` methods, in the order of the held-out examples. The
 `Evaluation.sums`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """The argument and the result of `Learner.create_predictor`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

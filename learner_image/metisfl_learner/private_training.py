@@ -1,7 +1,5 @@
 """One training with differential privacy for each example or person: DP-SGD (Abadi et al. 2016, arXiv 1607.00133)."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

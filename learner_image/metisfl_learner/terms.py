@@ -1,7 +1,5 @@
 """The terms on which a learner takes part in a federation."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Requests to the controller's REST API: `GET /v1/federation`, `PUT /v1/instances` and `PUT /v1/pods`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol

@@ -3,8 +3,6 @@
 python -m metisfl_operator --all-namespaces --liveness=http://0.0.0.0:8080/healthz
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import os

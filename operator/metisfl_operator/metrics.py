@@ -1,7 +1,5 @@
 """The operator's own Prometheus metrics. The registry is passed in; there is no global state."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager

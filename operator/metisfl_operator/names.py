@@ -1,7 +1,5 @@
 """Names, labels and paths of a federation's objects. The command line shares some of them."""
 
-from __future__ import annotations
-
 from metisfl.federation.names import AGGREGATOR as AGGREGATOR
 from metisfl.federation.names import LABEL_FEDERATION as LABEL_FEDERATION
 from metisfl.federation.names import bootstrap_secret as bootstrap_secret

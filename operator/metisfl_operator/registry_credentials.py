@@ -1,7 +1,5 @@
 """Reads the operator's own pull secrets, which the kubelet mounts and keeps up to date."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

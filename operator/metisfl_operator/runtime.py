@@ -1,7 +1,5 @@
 """Creates the parts of the operator at startup."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """The operator's settings, read from the environment at startup."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Both are the federation itself, in which one site trains and all sites evaluate.
 federation's held-out examples, however the user's code divides the data.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 from collections.abc import Sequence

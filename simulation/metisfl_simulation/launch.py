@@ -1,7 +1,5 @@
 """Runs a simulation from the user's process: prepares the folder, starts the coordination process, and follows it."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """What the user's process and the coordination process send to each other."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Shows the progress of a simulation: a bar in terminals, and lines elsewhere."""
 
-from __future__ import annotations
-
 import time
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """`metisfl.simulate`: the command `metisfl simulate` as a function, for scripts and notebooks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

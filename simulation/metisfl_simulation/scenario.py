@@ -1,7 +1,5 @@
 """A Federation together with its population, and the specs that the parts of a simulation get. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The aggregation of a simulation without training."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from metisfl.extensions import Aggregation, Update, Weights

@@ -1,7 +1,5 @@
 """Reads and writes the state directories of clients."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator, Mapping

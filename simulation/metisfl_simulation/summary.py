@@ -1,7 +1,5 @@
 """What a simulation finds in addition to the result of a run. It is stored as simulation.json."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from pydantic import BaseModel, ConfigDict

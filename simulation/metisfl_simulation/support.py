@@ -1,7 +1,5 @@
 """Refuses the fields of a spec that `metisfl.spec.field_table` does not list as simulated or ignored."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

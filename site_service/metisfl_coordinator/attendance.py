@@ -1,7 +1,5 @@
 """Finds out whom a study waits for, and which sites are absent, have declined or have left."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """A `metisfl` command that the service runs in the background."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """The events for `spec.notify`. They follow from the stored state, so that none is lost when the service is killed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

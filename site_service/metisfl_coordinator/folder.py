@@ -12,8 +12,6 @@ projects/NAME/attendance.json  whom the study waits for
 projects/NAME/*.log            the output of `metisfl run` and `metisfl offer`
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ The bytes go through a pipe, so that the kernel passes their pages on without co
 only while bytes are in it, because the kernel allows a user only 64 large pipes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

@@ -4,8 +4,6 @@ Python's `ssl` could do this too, but it allocates what the client announces, an
 is not ASCII.
 """
 
-from __future__ import annotations
-
 MAX_BYTES = 16_384
 """The size limit of a hello with its record headers. One with post-quantum key shares has about 2,000 bytes."""
 

@@ -4,8 +4,6 @@ The router limits the number and the duration of connections. `http.server` is n
 megabytes of headers for each of them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -5,8 +5,6 @@ a client's certificate. However, a controller closes a connection whose handshak
 so a connection that lasts longer is a site's. Such a connection is never closed to make room for another one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -1,7 +1,5 @@
 """`metisfl coordinator serve`: keeps the studies running, routes their connections, and notifies."""
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

@@ -1,7 +1,5 @@
 """`coordinator.yaml`: the address of the coordinator's service, and whom it notifies."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 from typing import Annotated, Literal

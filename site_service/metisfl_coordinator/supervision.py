@@ -1,7 +1,5 @@
 """Keeps one study as its request asks: runs it, offers it, and says when the router may lead to it."""
 
-from __future__ import annotations
-
 import hashlib
 import socket
 import time

@@ -1,7 +1,5 @@
 """Creates the environment of a learner process at a site from a bundle."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import os

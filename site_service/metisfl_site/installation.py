@@ -1,7 +1,5 @@
 """What is installed in this Python. A site's service asks its environments with `metisfl join --installation`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from importlib.metadata import distributions, packages_distributions
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """What is left of a policy's limits, for `metisfl ledger`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A real browser, and what it was asked for."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

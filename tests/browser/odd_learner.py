@@ -3,8 +3,6 @@
 It cannot start while the current folder has a file `broken`.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A TCP relay on loopback whose connections can be cut."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The page of `metisfl compare`, and pooled metrics and the best version in a report."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

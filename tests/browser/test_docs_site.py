@@ -1,7 +1,5 @@
 """The documentation as a site: `make docs` builds it without a warning, and it works in a browser."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

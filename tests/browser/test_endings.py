@@ -1,7 +1,5 @@
 """One open page, while its run loses a learner, is interrupted, fails, and completes. Tests use the run in turn."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The live page in a real browser, during a real run. Tests use one run in turn; the last one stops it."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

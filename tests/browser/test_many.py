@@ -1,7 +1,5 @@
 """The page with many learners."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The numbers behind the page's curves and bars, and its words for them."""
 
-from __future__ import annotations
-
 import json
 import math
 from datetime import timedelta

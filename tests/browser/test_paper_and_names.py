@@ -1,7 +1,5 @@
 """Reports on paper, and with names in other scripts."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

@@ -1,7 +1,5 @@
 """The report in a real browser: wide and narrow, light and dark."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path

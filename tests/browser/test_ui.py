@@ -1,7 +1,5 @@
 """The page of `metisfl ui` in a real browser, with an API server that answers as Kubernetes does."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

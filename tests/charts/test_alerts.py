@@ -3,8 +3,6 @@
 METISFL_REQUIRE_PROMETHEUS  1: a machine without it is a failure; without it the tests skip and say why
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The chart: what it renders is what Kubernetes takes, from the oldest supported version to the newest."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The plain manifests: the same as the chart, and samples that work."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

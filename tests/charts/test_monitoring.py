@@ -1,7 +1,5 @@
 """Monitors, alerts and dashboards: they ask for metrics that exist, of pods that exist."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

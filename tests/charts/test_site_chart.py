@@ -1,7 +1,5 @@
 """The chart for sites: what it renders is valid, restricted, and what `metisfl join` understands."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator
 from pathlib import Path

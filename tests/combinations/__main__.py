@@ -17,8 +17,6 @@ To add a factor, add its values to `FACTORS`, with the fields of the spec that t
 or `run.py` reads it from `plan.row`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Forked `metisfl` commands (`tests.support.commands`) whose learners record their uploads."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from functools import partial

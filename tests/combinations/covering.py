@@ -4,8 +4,6 @@ The method is greedy. Each row starts with a missing pair, and each further fact
 missing pairs. No row contains a refused pair, because a row that does not run would test none of its other pairs.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

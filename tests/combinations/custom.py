@@ -1,7 +1,5 @@
 """The classes of the value Custom. The rule depends on its state, on the round, and on what learners report."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl.extensions import Aggregation, Selection

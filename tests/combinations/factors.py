@@ -3,8 +3,6 @@
 To add a factor, add an entry to FACTORS. If it changes models or metrics, add its formula to the oracle, too.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Files in which all processes of a run record what they were given and what they sent, one JSON object a line."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass

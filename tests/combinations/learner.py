@@ -3,8 +3,6 @@
 It runs in the folder of its row, which has the file `row` and the journal.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The model, data and metrics of the suite's learners, as pure functions that the oracle uses, too."""
 
-from __future__ import annotations
-
 import math
 import zlib
 from collections.abc import Mapping

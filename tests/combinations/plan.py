@@ -4,8 +4,6 @@ The *members* are what the controller sees: a-0, a-1, … and b-0. A member is a
 learners b-0/0, b-0/1, …. Whatever applies to only one member applies to b-0.
 """
 
-from __future__ import annotations
-
 import zlib
 from dataclasses import dataclass
 from functools import cached_property, reduce

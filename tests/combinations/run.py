@@ -1,7 +1,5 @@
 """Runs a row with the commands that users would type."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Makes learners fail or wait, so that faults and interruptions happen in every run, however fast the machine is."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

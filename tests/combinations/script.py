@@ -1,7 +1,5 @@
 """The suite's learner as a script, for rows with `script=yes`. It runs in the folder of its row."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

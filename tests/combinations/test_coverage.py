@@ -1,7 +1,5 @@
 """Every pair of values is either in a row that is valid, or refused by the product."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The oracle is independent of the product, and fails for a run whose results were changed."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Combinations of features give the versions and metrics of the oracle (docs/internals/testing.md)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 Each changes one factor of the adapter's set-up, and compares the result with the framework's own training.
 """
 
-from __future__ import annotations
-
 import copy
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ mean of the learner's result and the previous version, as if a second site chang
 training differs from the version in its task.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace

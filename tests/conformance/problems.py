@@ -9,8 +9,6 @@
 | tokens | int64 (n, 6), below VOCABULARY | int64 (n, 6), some IGNORED | logits (n, 6, 3) |
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """A federation of one learner in this process. With one learner, each model version is that learner's update."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The checks that every adapter passes. Each adapter has a test module with a subclass of `Conformance`."""
 
-from __future__ import annotations
-
 import functools
 import subprocess
 import sys

@@ -11,8 +11,6 @@ the controller's disk fails. Versions must have no gaps and never change. No upd
 update may be missing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

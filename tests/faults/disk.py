@@ -1,7 +1,5 @@
 """A small disk of the suite's own, an ext4 file system in a file: it can be full, or turn read-only while in use."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from dataclasses import dataclass

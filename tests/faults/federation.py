@@ -1,7 +1,5 @@
 """A controller and its learners as processes on loopback, each learner behind a link that can fail."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -3,8 +3,6 @@
 The journal has one JSON object a line, each written at once, so that it is whole however the process ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

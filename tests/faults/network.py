@@ -1,7 +1,5 @@
 """A learner's way to the controller: a TCP proxy on loopback that counts bytes, and can cut or stall connections."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

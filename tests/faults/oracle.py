@@ -5,8 +5,6 @@ computed from the file of the one before, so the two may differ only by the floa
 aggregator's update must be a version of its group, which is recomputed in the same way.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 from collections import Counter

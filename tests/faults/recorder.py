@@ -1,7 +1,5 @@
 """A gRPC proxy on loopback that forwards every call as it is, and keeps all messages of both directions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field

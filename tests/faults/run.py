@@ -3,8 +3,6 @@
 Every wait is for a condition. Only how long something stays stopped or stalled is a time, as that is the fault itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

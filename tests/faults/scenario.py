@@ -4,8 +4,6 @@
 200 on also draw a selection, and whether the first learner is an aggregator. Seeds from 300 on are swarms.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import StrEnum, nonmember
 from random import Random

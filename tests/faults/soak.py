@@ -5,8 +5,6 @@ told to stop, cut off or stalled, and comes back after a while. Every ten second
 controller are printed and written to soak.csv; soak.png has them as curves in the end.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import csv

@@ -1,7 +1,5 @@
 """Reads the file of a version for an oracle. Only decryption is left to the product."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Secure aggregation: reads all that the controller receives and stores, and tries what a curious one could."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from itertools import combinations

@@ -1,7 +1,5 @@
 """A state directory on a disk that fails: what was committed is there when the disk is."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl.wire.layout import Layout

@@ -1,7 +1,5 @@
 """Codec Int4 on real processes: whatever fails, all learners hold the same model, and versions are what was trained."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`metisfl run` on a disk that is full: one sentence, exit status 3, and a run that can be gone on with."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Secure aggregation on real processes: whoever is lost at whichever step, every version is what was trained."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Overlap on real processes: whatever fails, every version is what was trained, from the models that were due."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,8 +1,6 @@
 """Seeded faults on real processes. The quick seeds have every kind of fault, every protocol, an aggregator,
 and a swarm whose controller or merger is killed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Faults with transfer processes, which are also killed and paused themselves: versions are what was trained."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

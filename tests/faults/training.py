@@ -4,8 +4,6 @@ The learners compute it when they train, and the oracle does again. Changes are 
 elements than codec TopK sends, so that every codec carries them without loss.
 """
 
-from __future__ import annotations
-
 import zlib
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """`make frameworks` runs these: each framework in a process of its own, Keras once for each backend."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl_learner import LearnerContext

@@ -1,7 +1,5 @@
 """examples/fine-tuning, as its README runs it."""
 
-from __future__ import annotations
-
 import json
 import string
 from pathlib import Path

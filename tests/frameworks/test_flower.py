@@ -1,7 +1,5 @@
 """FlowerLearner with the real package of Flower, and clients written as its documentation does."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import replace

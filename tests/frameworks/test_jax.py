@@ -1,7 +1,5 @@
 """JaxLearner against loops written out with Optax."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

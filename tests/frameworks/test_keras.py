@@ -1,7 +1,5 @@
 """KerasLearner against `fit` as one calls it oneself, on the backend that KERAS_BACKEND names."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import product

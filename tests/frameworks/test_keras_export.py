@@ -1,7 +1,5 @@
 """A .keras file is loaded again and compared with the trained model."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """`metisfl model export --format onnx`, against plain PyTorch, in a process that has only ONNX Runtime and NumPy."""
 
-from __future__ import annotations
-
 import json
 import runpy
 import shutil

@@ -1,7 +1,5 @@
 """LoRA on a base that bitsandbytes has quantised, which also computes on a CPU."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

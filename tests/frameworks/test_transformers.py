@@ -1,7 +1,5 @@
 """TransformersLearner against Transformers and PEFT themselves."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Exports and pooled metrics of TransformersLearner, against Transformers, PEFT and scikit-learn."""
 
-from __future__ import annotations
-
 import copy
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Tiny Transformers models and texts for them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

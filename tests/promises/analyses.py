@@ -1,7 +1,5 @@
 """Draws for federations with analyses, as `draws` makes them for training."""
 
-from __future__ import annotations
-
 import json
 
 from tests.promises.draws import LISTED, Offer, Request, Start, _Draw

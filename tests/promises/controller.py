@@ -1,7 +1,5 @@
 """A controller on loopback that validates nothing: it asks what was drawn, and records every message that arrives."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from functools import partial

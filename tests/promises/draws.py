@@ -4,8 +4,6 @@ Most values respect the policy, so that the site gets to send something. Each is
 the policy's limit or by an extreme one, whether or not validation would accept the result.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A promise gets the value of its field and the transcripts of all starts on one d
 its limit was reached: the site has refused or withheld something because of it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

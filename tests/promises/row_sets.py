@@ -1,7 +1,5 @@
 """Draws of several studies on one data set, which try to leave out a few rows."""
 
-from __future__ import annotations
-
 import json
 
 from tests.promises.analyses import ENTRYPOINT, TOTAL, _AnalysesDraw

@@ -1,7 +1,5 @@
 """Starts a site against the scripted controller: a learner in this process, or `metisfl join`."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

@@ -1,7 +1,5 @@
 """Seeded studies with a planted secret, readers who solve for it from the result alone, and honest studies."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 

@@ -1,7 +1,5 @@
 """What happened in one start of a site, as plain data for the oracle."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 

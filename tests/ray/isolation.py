@@ -1,7 +1,5 @@
 """Runs a command that starts Ray, which by default contacts cloud metadata services and public DNS. Linux only."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Runs a sweep on a Ray cluster with two CPUs. Usage: sweep.py FOLDER. It only runs where there is only loopback."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`metisfl simulate --ray` on a real cluster. `make ray` runs it."""
 
-from __future__ import annotations
-
 import json
 import sys
 from importlib.util import find_spec

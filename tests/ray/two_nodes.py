@@ -3,8 +3,6 @@
 Ray contacts cloud metadata and DNS addresses by default, so this only runs where there is no network but loopback.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import sys

@@ -1,7 +1,5 @@
 """A small archive of a federation, and its parts."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import sqlite3

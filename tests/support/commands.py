@@ -8,8 +8,6 @@ effect, so tests of how processes start need a new interpreter, and so does one 
 Unlike in a user's run, learners with a test's code come from the fork server, so that they import their framework once.
 """
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os

@@ -1,7 +1,5 @@
 """Commits small versions of a model to a store."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl.wire.layout import Buffer, Layout

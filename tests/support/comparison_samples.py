@@ -1,7 +1,5 @@
 """Results as the comparison writes them, with made-up figures."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from benchmarks.compare import plan

@@ -1,7 +1,5 @@
 """A NumPy learner whose predictions are given."""
 
-from __future__ import annotations
-
 from metisfl_learner.adapters.numpy import NumpyLearner
 
 

@@ -1,7 +1,5 @@
 """Clients for the REST API of a controller on this machine."""
 
-from __future__ import annotations
-
 import ssl
 
 import httpx

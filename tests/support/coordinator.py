@@ -1,7 +1,5 @@
 """A study with external sites, which a coordinator runs on this machine."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Learners with a model key, for a controller in this process."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

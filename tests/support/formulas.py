@@ -5,8 +5,6 @@ docs/reference/api.md. Nothing of the product is imported. A model is one float6
 `spec` is that of a Federation, as in its file.
 """
 
-from __future__ import annotations
-
 import math
 import sqlite3
 from collections.abc import Collection, Mapping, Sequence

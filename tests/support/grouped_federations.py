@@ -1,7 +1,5 @@
 """A Federation whose groups have aggregators."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from metisfl.spec import Federation, parse_federation

@@ -1,7 +1,5 @@
 """A controller and learners in this process, on loopback: the real service and real sessions."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

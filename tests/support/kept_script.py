@@ -1,7 +1,5 @@
 """A script in a subfolder, whose model depends on a settings file and on a module that a parameter names."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Compiled kernels, as an image brings them: the first process that needs them compiles all, and others wait."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

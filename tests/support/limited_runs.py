@@ -1,7 +1,5 @@
 """Runs a local federation with given limits, and collects what it reports."""
 
-from __future__ import annotations
-
 import json
 import os
 from dataclasses import dataclass, field

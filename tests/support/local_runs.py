@@ -1,7 +1,5 @@
 """Start `metisfl run` as users do, as a process, with stand-ins for controller and learners."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Documents as a controller would serve them, for tests of what reads them."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from metisfl.api import (

@@ -4,8 +4,6 @@ The kernel counts the connections and packets that have no route, and the only n
 Attempts of native libraries and of child processes are therefore found too. Linux only.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import socket

@@ -1,7 +1,5 @@
 """Plays a whole session, with learners that are lost at any step."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection
 from dataclasses import dataclass, field

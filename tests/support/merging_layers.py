@@ -1,7 +1,5 @@
 """A layer that merges its adapter in evaluation mode, as those of loralib do, and checks of a learner that has it."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 import torch

@@ -1,7 +1,5 @@
 """Servers on loopback for tests of kubeconfigs: an API server that reports who calls it, and proxies in front of it."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

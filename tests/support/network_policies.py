@@ -1,7 +1,5 @@
 """Decides what NetworkPolicies allow, for tests in which no network enforces them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address, ip_network

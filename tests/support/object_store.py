@@ -5,8 +5,6 @@ It answers as the API reference of Amazon S3 says: GetObject (403 for a missing 
 and the limits of multipart uploads. Signatures are recomputed as AWS documents them (Signature Version 4).
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -1,7 +1,5 @@
 """Certificates as somebody brings them along: made with the command `openssl`."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Situations of a federation, of every kind that a status may have to tell of."""
 
-from __future__ import annotations
-
 import copy
 from datetime import UTC, datetime
 from typing import Any

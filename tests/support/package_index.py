@@ -1,7 +1,5 @@
 """Small packages for tests of requirements, in a folder that pip reads with --find-links or as a web server's index."""
 
-from __future__ import annotations
-
 import zipfile
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Clusters before 1.23 do not enforce it, so the rules are written down here, without any of the product's code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

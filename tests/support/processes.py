@@ -4,8 +4,6 @@ They share only these imports. Each has its own process id, threads, event loop 
 or an exit status. Linux only.
 """
 
-from __future__ import annotations
-
 import ctypes
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """A real Prometheus for tests: Debian's package has the server and promtool."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """An HTTP proxy that tunnels by CONNECT, and cuts tunnels in which nothing is said, as load balancers do."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """PyTorch modules whose parameters have other names in their state."""
 
-from __future__ import annotations
-
 import numpy as np
 import torch
 from torch import nn

@@ -1,7 +1,5 @@
 """The rules that withstand attackers, as core's table has them: what each needs to withstand a number of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Robust rules as their papers write them: plain float64 NumPy over whole vectors, of values (K, d)."""
 
-from __future__ import annotations
-
 import numpy as np
 
 

@@ -1,7 +1,5 @@
 """Runs a function as the script of a real ScriptLearner, in a thread, because a process would import torch again."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

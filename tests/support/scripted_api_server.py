@@ -1,7 +1,5 @@
 """An API server that answers as Kubernetes does, with what a test gives it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

@@ -1,7 +1,5 @@
 """Computes the statistics of tables as sites and the controller do."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Data, models and tasks that the tests of TorchLearner share."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A stand-in for MLflow's server, and readers of what was tracked."""
 
-from __future__ import annotations
-
 import os
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """Finds the transfer processes of a controller."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Writes the folder of a finished run."""
 
-from __future__ import annotations
-
 import yaml
 
 from tests.support.local_samples import record

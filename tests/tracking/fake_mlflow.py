@@ -1,7 +1,5 @@
 """The part of MLflow's REST API that the controller uses. test_real_trackers.py runs against the real server."""
 
-from __future__ import annotations
-
 import json
 import re
 from io import BytesIO

@@ -1,7 +1,5 @@
 """Whose run the controller writes to, and the variables of MLflow's client, with servers on loopback."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import subprocess

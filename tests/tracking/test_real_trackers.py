@@ -1,7 +1,5 @@
 """`metisfl run` with a real MLflow server on loopback, and TensorBoard's own reader. `make tracking` installs both."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A controller in this process sends its history to a fake MLflow server and to an event file."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import tarfile

@@ -1,7 +1,5 @@
 """Every aggregation rule has all its parts. Each test names the file in which one is missing."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

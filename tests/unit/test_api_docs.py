@@ -1,7 +1,5 @@
 """docs/reference/api.md and the reasons in docs/reference/warnings.md say what the code does."""
 
-from __future__ import annotations
-
 import ast
 import re
 from enum import StrEnum

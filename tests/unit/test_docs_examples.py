@@ -1,7 +1,5 @@
 """The Federations, policies, command lines and names of fields in the manual are ones that the product accepts."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

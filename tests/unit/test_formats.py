@@ -1,7 +1,5 @@
 """Formats of what is stored: older ones become newer ones whole or not at all, and newer ones are refused by name."""
 
-from __future__ import annotations
-
 import io
 import sqlite3
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The extra keras has no backend, so messages say what to add."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.user_code.entrypoints import explain

@@ -1,7 +1,5 @@
 """What a process says at level DEBUG: its own lines, and not those of the libraries that it uses."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Rules on the tree itself."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Which files a frozen study has, what its digest depends on, and how processes reach the files."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

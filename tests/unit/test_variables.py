@@ -1,7 +1,5 @@
 """Every METISFL_ name in the repository is defined in metisfl.variables, with the default that it has."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping

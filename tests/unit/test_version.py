@@ -1,7 +1,5 @@
 """The project has one version, wherever it is written down."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

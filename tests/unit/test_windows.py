@@ -1,7 +1,5 @@
 """Commands in a Python that lacks the modules of Unix and says that it runs on Windows."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from unittest.mock import Mock

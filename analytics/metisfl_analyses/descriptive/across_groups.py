@@ -4,8 +4,6 @@ Both are computed only from the cells as they are shown, so no subtraction gives
 cell is rounded, `ranges` takes their place.
 """
 
-from __future__ import annotations
-
 import math
 from itertools import combinations
 

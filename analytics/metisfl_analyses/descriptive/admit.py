@@ -1,7 +1,5 @@
 """Decides which cells of a baseline table may have moments and quartiles."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import numpy as np

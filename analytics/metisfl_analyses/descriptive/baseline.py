@@ -6,8 +6,6 @@ If a site's values could be part of a number that a few rows or sites make up, h
 The search for `quartiles` follows the first sum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from numpy.typing import ArrayLike

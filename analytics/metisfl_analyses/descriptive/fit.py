@@ -1,7 +1,5 @@
 """Computes the counts, means and standard deviations of a baseline table. It applies no disclosure thresholds."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any

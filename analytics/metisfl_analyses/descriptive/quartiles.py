@@ -5,8 +5,6 @@ step. The first grid has the step 0, which stands for a logarithmic one over all
 cells of the quartiles, so extreme values have no effect on it.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -4,8 +4,6 @@ Each range contains the true value, and is computed from the cells as they are s
 A rounded count would: if 39 rows are divided into a hidden cell and one of about 40, the hidden cell has one row.
 """
 
-from __future__ import annotations
-
 import math
 from itertools import combinations, groupby
 from typing import NamedTuple

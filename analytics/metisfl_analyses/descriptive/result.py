@@ -5,8 +5,6 @@ small number of missing values, its mean and deviation are rounded. If a whole g
 approximate (`roundedRows`), and the totals are omitted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 import numpy as np

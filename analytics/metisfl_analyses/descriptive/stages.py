@@ -1,7 +1,5 @@
 """The stages of a baseline table, decoded from its questions. The keys are part of the protocol."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

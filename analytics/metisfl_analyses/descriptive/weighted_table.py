@@ -1,7 +1,5 @@
 """A baseline table before and after weighting. One more sum has the weighted moments of the cells that are shown."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

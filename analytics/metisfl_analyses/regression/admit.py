@@ -3,8 +3,6 @@
 Filtering the result would not be enough, because sites see the coefficients during the fit.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Mapping
 from itertools import compress

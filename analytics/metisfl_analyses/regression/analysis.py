@@ -6,8 +6,6 @@ query asks for the likelihood, the score and the information at the question's c
 the estimate adds what robust errors and diagnostics need, and those of `deciles` and `heterogeneity` follow it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import compress
 

@@ -6,8 +6,6 @@ variance of a log ratio is about the sum of the reciprocals of these counts, whe
 confidence interval reveals the smallest of them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -5,8 +5,6 @@ takes the first common value of a category as its reference. A rare value stays 
 those of the pooled rows, but its coefficient is hidden.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import compress, product
 from typing import Any

@@ -4,8 +4,6 @@ Each site is a stratum with its own baseline hazard, so it computes its partial 
 Without strata, sites would send sums for each time of an event, from which single patients' values can be read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

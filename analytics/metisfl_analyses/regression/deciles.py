@@ -5,8 +5,6 @@ a decile ends as soon as a point has the right rank, so the controller learns no
 bins are those of R's `cut(risk, quantile(risk, 0:10 / 10), include.lowest = TRUE)`, in which equal risks stay together.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import ArrayLike
 

@@ -1,7 +1,5 @@
 """Computes the counts and moments of a model's columns for the first query. It applies no disclosure thresholds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The lines of a regression's design matrix, from the entries of `terms`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import reduce
 from itertools import product

@@ -6,8 +6,6 @@ A model that is stratified by site is searched a second time, `within` the sites
 The question's `review` is the number of the step. A design has the shape (columns, rows), and begins with a constant.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

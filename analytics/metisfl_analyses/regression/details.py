@@ -1,7 +1,5 @@
 """Says what a regression lacks if not all sites send the details that a policy's `regressionDetails` allows. Pure."""
 
-from __future__ import annotations
-
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult
 from metisfl.spec.analyses import AnalysisSpec
 

@@ -1,7 +1,5 @@
 """Statistical faults of a fitted model. None of them is a rule on disclosure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

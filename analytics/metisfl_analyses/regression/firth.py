@@ -4,8 +4,6 @@ The penalty is half the logarithm of the determinant of the information. For an 
 half to each cell. Its gradient is taken by finite differences, so it needs no further derivatives of a model.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

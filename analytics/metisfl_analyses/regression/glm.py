@@ -1,7 +1,5 @@
 """Logistic, Poisson and linear regression, with the canonical links."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Any

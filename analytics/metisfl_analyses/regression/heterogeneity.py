@@ -9,8 +9,6 @@ would get a huge weight, and Q would find differences where there are none. So i
 all sites a common residual variance, and Q becomes the F test of the term's interaction with the site.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Any

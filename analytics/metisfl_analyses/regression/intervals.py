@@ -1,7 +1,5 @@
 """Wald intervals and p-values, as the fields of a result. Pure."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

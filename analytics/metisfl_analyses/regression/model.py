@@ -1,7 +1,5 @@
 """The interface of a kind of regression: its outcome, likelihood and estimates. It applies no disclosure thresholds."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
 from functools import cached_property

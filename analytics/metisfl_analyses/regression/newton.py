@@ -1,7 +1,5 @@
 """Newton's method on totals of likelihood, score and information. Its state is part of the question."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -4,8 +4,6 @@ Only the controller merges bins with small counts, so the result is the same wit
 lack COUNTS_CELLS, the deciles are read from the histogram of the AUC.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import ArrayLike
 

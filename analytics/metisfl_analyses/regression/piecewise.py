@@ -4,8 +4,6 @@ This is a Poisson model of the events in each piece, with the time at risk as ex
 d·η - t·exp(η), so an event at time 0 needs no logarithm. The logarithms of the hazards are the first coefficients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import compress
 from typing import Any, NamedTuple

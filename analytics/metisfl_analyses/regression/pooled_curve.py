@@ -12,8 +12,6 @@ curve needs at least ten steps, and covers rows that the model leaves out. A sit
 the site's events has a correlation of at least 0.7 with the ranks of their times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial

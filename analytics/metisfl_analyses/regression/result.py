@@ -1,7 +1,5 @@
 """Builds the team's result of a regression, and withholds what would show a few persons or sites."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import cached_property, partial
 from itertools import compress

@@ -3,8 +3,6 @@
 A site eliminates its own intercept from its sums, so the controller gets sums of the other terms only.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -5,8 +5,6 @@ not be solved from them and the sums of all. The site's gate empties every part 
 (`metisfl.disclosure.sites`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 import numpy as np

@@ -8,8 +8,6 @@ The estimates of the shown subgroups give their counts, and another result of th
 therefore compute the joint counts of the subgroups that no result shows, so these must not be small either.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

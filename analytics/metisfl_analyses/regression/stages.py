@@ -1,7 +1,5 @@
 """The stages of a regression, decoded from its questions. The keys are part of the protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ That model is also a model of one category whose values are the interaction's ce
 subgroups are counted and withheld as those of such a category (`value_counts`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -4,8 +4,6 @@ Sites send nothing for this. The moments are those of a model's first query, and
 has found that no few rows or sites make them up. A site of release 0.10.0 ignores them.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

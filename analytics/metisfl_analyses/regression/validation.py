@@ -4,8 +4,6 @@ The analysis begins as a regression does, so the same rules decide whether its r
 sums the model's `performance`, and fits the calibration intercept and slope.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any

@@ -5,8 +5,6 @@ coefficients and their standard errors, the counts of a small model also determi
 cross tables of its columns. Such a model therefore has only exact counts or only rounded ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import combinations

@@ -1,7 +1,5 @@
 """The tables and forest plots of a Glm or a Cox model. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

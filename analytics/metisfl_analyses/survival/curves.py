@@ -9,8 +9,6 @@ of events between two exact points, the number after each point, and the number 
 `minCount`. The last exact point can therefore be well before the end of the follow-up.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

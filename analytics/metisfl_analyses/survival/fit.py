@@ -3,8 +3,6 @@
 `counts` have the shape (…, 2, cells): the censored rows and the events in each cell of time.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl.api.analyses import LogRankTest

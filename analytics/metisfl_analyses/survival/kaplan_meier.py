@@ -3,8 +3,6 @@
 `fit` has the mathematics, and `curves` decides what is shown of each group.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from decimal import Decimal

@@ -4,8 +4,6 @@ Sites get this curve. The exact one would tell them when each event happened, so
 coarse intervals of time.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

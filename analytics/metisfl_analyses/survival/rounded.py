@@ -7,8 +7,6 @@ they are three times as tall as the first, but never before the last of the chos
 points of the grid. Between them, the error can be larger, because a drop is not drawn until the next point.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The tables and the plot of Kaplan-Meier curves. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any

@@ -5,8 +5,6 @@ give the infinitesimal jackknife, which R's `survfit` uses, and the robust varia
 have the shape (…, 2, 2, cells): these two powers, of the censored rows and of the events.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping
 

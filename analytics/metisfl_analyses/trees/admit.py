@@ -1,7 +1,5 @@
 """Decides whether trees may be grown, and at which values they may split."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -5,8 +5,6 @@ So thresholds are edges of the grid, and never a person's value. Values are comp
 The first grid follows the mean and the deviation, which a few extreme values can set. `narrower` then proposes another.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,8 +1,6 @@
 """The steps of BoostedTrees: moments, a fine histogram of each feature, one sum for each level of each tree, and the
 metrics of the held-out rows."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from numpy.typing import ArrayLike

@@ -5,8 +5,6 @@ digit, or to three with `minCount: 1`. For a Gaussian outcome, they are then con
 gain can have more digits without being more precise.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Grows the trees: a site's histograms, and the controller's splits. The rule for splits is passed in."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The trees as part of a question, and how the controller grows them from the total of histograms."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, fields
 from functools import partial

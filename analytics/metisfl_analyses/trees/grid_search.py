@@ -4,8 +4,6 @@ A feature keeps the grid that gives it the most cuts without losing its tails. S
 arrays of the question are the state of the search, and have no counts.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -4,8 +4,6 @@ Each row's gradient and Hessian are rounded to integers before they are added. S
 do not depend on how the rows are divided among sites.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

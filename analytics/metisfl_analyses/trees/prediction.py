@@ -1,7 +1,5 @@
 """Predicts with the trees of a result, as XGBoost does with the same model. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Builds the team's result of boosted trees, and withholds metrics of a few persons or sites."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The stages of boosted trees, decoded from their questions. The keys are part of the protocol."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.extensions.analysis import Question

@@ -1,7 +1,5 @@
 """The metrics and the most important features of boosted trees. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from metisfl.api.analyses import (

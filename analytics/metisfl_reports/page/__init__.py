@@ -4,8 +4,6 @@ It is a single document with its style, script and data. So it needs no other se
 file. The script consists of modules, which are joined here.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from functools import cache

@@ -1,7 +1,5 @@
 """The data of the page that compares runs, which is also the JSON of `metisfl compare`."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The federation's settings for the web page."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from metisfl.api.changes import PredictionDocument, SettingsDocument, TargetDocument

@@ -6,8 +6,6 @@ statistics have noise instead, and say so.
 Each numeric field declares a kind of quantity (`metisfl/api/kinds.py`), which determines how it is rounded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from metisfl.api.analyses import (

@@ -1,7 +1,5 @@
 """Corrects the results that earlier releases have stored. Those of this release stay as they are."""
 
-from __future__ import annotations
-
 from metisfl.api.analyses import (
     AnalysesDocument,
     AnalysisResult,

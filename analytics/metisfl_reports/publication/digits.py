@@ -1,7 +1,5 @@
 """Rounds one true value to the digits that a journal prints. A half is rounded away from 0, as in spreadsheets."""
 
-from __future__ import annotations
-
 import math
 from decimal import ROUND_HALF_UP, Context, Decimal
 

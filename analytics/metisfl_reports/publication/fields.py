@@ -1,7 +1,5 @@
 """Rounds each number of a document as its `QuantityKind` requires. No number is computed from a rounded one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, get_args

@@ -1,7 +1,5 @@
 """Decides what a publication leaves out, because a reader could compute a hidden count from it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from metisfl.api.analyses import (

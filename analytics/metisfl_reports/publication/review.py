@@ -1,7 +1,5 @@
 """Lists what the reviewer of a publication has to judge, and which checks have found it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import combinations
 

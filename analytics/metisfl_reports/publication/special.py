@@ -1,7 +1,5 @@
 """Rounds the fields of a publication whose precision depends on other fields, and not only on their kind."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

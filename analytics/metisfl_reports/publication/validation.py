@@ -1,7 +1,5 @@
 """A model's validation as it is published. Subgroups and thresholds already have no small counts. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow

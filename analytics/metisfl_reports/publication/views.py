@@ -1,7 +1,5 @@
 """Builds the views of results, which the terminal and the web page render. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from metisfl.api.analyses import AnalysisResult, CustomResult, ProblemReason

@@ -1,7 +1,5 @@
 """The comparison of runs for a paper: one table as CSV, Markdown or LaTeX, and the curves as a figure."""
 
-from __future__ import annotations
-
 import math
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Draws the plots of a validation as SVG. Matplotlib is optional, and importing it would delay the end of each run."""
 
-from __future__ import annotations
-
 import math
 import textwrap
 from collections.abc import Callable, Sequence

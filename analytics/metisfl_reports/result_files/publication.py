@@ -1,7 +1,5 @@
 """The content of the folder `publication`: rounded results as JSON, as CSV files, and as one page."""
 
-from __future__ import annotations
-
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.tables.csv_writing import csv_text
 from metisfl_analyses.presenting import Rows

@@ -3,8 +3,6 @@
 Columns have the names of the fields in results.json. A value that is null there is None here.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

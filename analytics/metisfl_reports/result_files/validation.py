@@ -1,7 +1,5 @@
 """The CSV and SVG files of a model's validation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 

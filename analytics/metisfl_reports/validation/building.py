@@ -1,7 +1,5 @@
 """Makes the document of a validation from the total of its sums, without small counts. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 

@@ -5,8 +5,6 @@ made narrower than the sites' own errors allow. The range at a new site is that 
 (Journal of the Royal Statistical Society A 172:137, 2009).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 A value is a pair of a column and one of its values, and a group is a list of the indices of one column's values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import chain, groupby
 

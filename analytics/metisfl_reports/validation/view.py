@@ -1,7 +1,5 @@
 """The tables and figures of a validation, for the terminal, the web page and the publication. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow

@@ -5,8 +5,6 @@ pooled data. Processor seconds include those of all child processes that were aw
 process.
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import os

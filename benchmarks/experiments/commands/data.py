@@ -1,7 +1,5 @@
 """Writes invented data for each site, and the same examples pooled: python data.py KIND EXAMPLES FOLDER"""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

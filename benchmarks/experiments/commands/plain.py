@@ -4,8 +4,6 @@ Tables and images use the network of the project, from `network.py` in the curre
 logistic regression. Each command imports only what it needs, and nothing of MetisFL.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """python -m benchmarks.experiments.simulators [--flower PYTHON] [--pfl PYTHON]"""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -5,8 +5,6 @@ end of the first round to the end of the last. The coordination process does nea
 can keep as many workers busy as a task takes them longer than it. Linux only.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

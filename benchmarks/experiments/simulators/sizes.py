@@ -1,7 +1,5 @@
 """What the processes of the comparison are told, and how they answer. Standard library only."""
 
-from __future__ import annotations
-
 import json
 import os
 from dataclasses import astuple, dataclass

@@ -5,8 +5,6 @@ loops. The runs of a loop are alike and independent, so only the last few are ti
 sweep's models must equal those of these runs of `simulate`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -1,7 +1,5 @@
 """The model, the data and the training that all simulators get. It imports none of them."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import torch

@@ -1,7 +1,5 @@
 """`metisfl export` and `metisfl restore`."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`metisfl bench`."""
 
-from __future__ import annotations
-
 import click
 
 from metisfl.host.extras import LOCAL

@@ -1,7 +1,5 @@
 """`metisfl check`."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """`metisfl compare`."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`metisfl coordinator`."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import chdir, suppress
 from datetime import UTC, datetime

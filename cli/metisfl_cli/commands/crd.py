@@ -1,7 +1,5 @@
 """`metisfl crd`."""
 
-from __future__ import annotations
-
 import click
 
 

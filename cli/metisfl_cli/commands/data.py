@@ -1,7 +1,5 @@
 """`metisfl data put`."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING

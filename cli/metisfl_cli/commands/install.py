@@ -1,7 +1,5 @@
 """`metisfl install`."""
 
-from __future__ import annotations
-
 import click
 
 from metisfl import __version__

@@ -1,7 +1,5 @@
 """`metisfl join`."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """`metisfl key`, and the option `--key` of other commands."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from pathlib import Path

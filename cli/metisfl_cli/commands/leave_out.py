@@ -1,7 +1,5 @@
 """`metisfl leave-out`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`metisfl ledger`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`metisfl model export`."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """`metisfl offer`."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """`metisfl partitions`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`metisfl logs`, `metisfl suspend`, `metisfl resume`, `metisfl retry`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import click

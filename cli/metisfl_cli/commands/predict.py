@@ -1,7 +1,5 @@
 """`metisfl predict` and `metisfl evaluate`."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """`metisfl price`."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Mapping
 from contextlib import redirect_stderr, redirect_stdout

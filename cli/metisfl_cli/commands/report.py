@@ -1,7 +1,5 @@
 """`metisfl report`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

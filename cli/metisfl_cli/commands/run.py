@@ -1,7 +1,5 @@
 """`metisfl run`."""
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -1,7 +1,5 @@
 """`metisfl simulate`."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`metisfl statistics`."""
 
-from __future__ import annotations
-
 import click
 
 from metisfl_cli.options import cluster_options, opened_run

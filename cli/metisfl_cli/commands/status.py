@@ -1,7 +1,5 @@
 """`metisfl status` and `metisfl describe`: the state of federations, and why one does not run."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """`metisfl submit`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """`metisfl ui`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import click

@@ -1,7 +1,5 @@
 """`metisfl watch`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import click

@@ -3,8 +3,6 @@
 A copy has no links, because a program writes through them. It has the files that they lead to instead.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Completes the dates in a draft of `spec.table` with their parts, and finds the format in each site's file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace

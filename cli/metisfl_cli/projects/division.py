@@ -1,7 +1,5 @@
 """Chooses how a new project divides its rows, so that it can hold out whole persons even if there are few. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

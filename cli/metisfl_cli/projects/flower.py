@@ -1,7 +1,5 @@
 """`metisfl new --from`: writes a project around a Flower app. All functions raise click.ClickException."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Finds the persons whom a new project holds out, and describes its split by time."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

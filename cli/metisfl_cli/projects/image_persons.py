@@ -1,7 +1,5 @@
 """Finds persons in the names of images, such as patient17_2.png or 17_left.png. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Finds the classes in folders of images. All functions raise click.ClickException."""
 
-from __future__ import annotations
-
 import math
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Makes a draft of `spec.table` fit the limits of a declaration, if it has many values or many columns. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Turns the names of files and folders into names that a Federation accepts. Pure."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Sums up the notes on the tables of a new project. A wide table would otherwise get a note for each column."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 

@@ -5,8 +5,6 @@ for an age and its square. But neighbouring ages have similar squares, whereas p
 differ as much as any two.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The rows of all files of a new project in one table, for the checks of its target. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Turns a project for images into one that fine-tunes a pretrained network."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any

@@ -3,8 +3,6 @@
 All functions raise click.ClickException.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Declares the table of a private project from its headings and a form. This module needs the extra `tables`."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping, Sequence

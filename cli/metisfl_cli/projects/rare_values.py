@@ -1,7 +1,5 @@
 """Keeps the rare values of a new project's inputs out of its files, because they could name somebody. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds the inputs that only repeat the target, in other words, in finer steps or in another unit. Pure."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -3,8 +3,6 @@
 This module needs the extra `tables`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Mapping, Sequence

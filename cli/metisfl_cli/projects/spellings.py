@@ -1,7 +1,5 @@
 """Compares how the files of a new project spell the values of a category. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds the dates that are spread over several columns, such as year, month and day, and divides rows by them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Drafts `spec.table` from a file, as YAML."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Stops a new project whose metrics would mislead because of its target. All functions raise click.ClickException."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Chooses the template of `metisfl new`, and fills it in. All functions raise click.ClickException."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Fills in the templates for a table with texts, and says what their models show. Raises click.ClickException."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

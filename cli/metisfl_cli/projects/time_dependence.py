@@ -4,8 +4,6 @@ If it does, a random split tests a model on days between those that it was train
 forecast. Rows that are neighbours in time then have more similar targets than other pairs of rows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Compares the numeric columns between the files of a new project."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 Landlock restricts a thread for good, together with all that it starts. So the code runs in a thread of its own.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Chooses which version of a run `metisfl model export` takes, and describes that choice to the user."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

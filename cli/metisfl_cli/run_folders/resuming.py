@@ -1,7 +1,5 @@
 """Continues a local run with the settings that its folder has stored."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import chdir
 from pathlib import Path

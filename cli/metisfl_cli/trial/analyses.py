@@ -1,7 +1,5 @@
 """Tries `spec.analyses` for `metisfl check`, on one site's table, with the messages that a federation would send."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

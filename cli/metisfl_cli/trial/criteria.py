@@ -1,7 +1,5 @@
 """Compares the metrics by which a study chooses its result and its end with the sites' policies. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

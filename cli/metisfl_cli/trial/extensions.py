@@ -1,7 +1,5 @@
 """Tries the user's rule and selection for `metisfl check`, with made-up rounds."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Chooses the learners that `metisfl check` tries, and gives each the variables of its group."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Runs a learner without a controller, for `metisfl check`: trains it on one batch, and evaluates it."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from contextlib import suppress

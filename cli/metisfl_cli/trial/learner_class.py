@@ -1,7 +1,5 @@
 """Asks a study's learner class, in a child process and without data, whether it can take gradient steps."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

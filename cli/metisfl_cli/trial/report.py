@@ -1,7 +1,5 @@
 """The output of `metisfl check`."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping

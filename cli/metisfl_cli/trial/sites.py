@@ -1,7 +1,5 @@
 """`metisfl check --sites`: applies the rules of a site's learner to the description that the site has sent."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence

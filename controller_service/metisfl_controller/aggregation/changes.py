@@ -1,7 +1,5 @@
 """The changes in an encoded upload as named arrays, for users' rules."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 

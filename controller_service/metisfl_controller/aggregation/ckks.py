@@ -1,7 +1,5 @@
 """Adds models that are encrypted with CKKS. Learners have weighted them, and divide the sum when they decrypt it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import numpy as np

@@ -7,8 +7,6 @@ limits what a single learner can do in a round, accidentally or on purpose (Sun 
 thresholding").
 """
 
-from __future__ import annotations
-
 import math
 
 from metisfl.wire.codecs import Encoding

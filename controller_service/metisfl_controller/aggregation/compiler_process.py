@@ -4,8 +4,6 @@
 The aggregation thread then loads them from there. Whatever is missing, it compiles itself.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

@@ -5,8 +5,6 @@ A manifest lists the files that count. It is stored with the model version that 
 and synced before a version refers to it, and removed once no stored version does.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping, Sequence

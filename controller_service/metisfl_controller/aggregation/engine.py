@@ -8,8 +8,6 @@ A pass over the sums costs more than one model does. So a fold waits for about a
 uploads arrive that can share its pass. The last folds of a round are usually done in the same pass as `finish`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import threading

@@ -3,8 +3,6 @@
 If uploads are in mapped files, their memory is released after each tile, so that only one tile of each is in memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The state and the named models of a user's rule: their stored forms, and the read-only views that its code gets."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache

@@ -6,8 +6,6 @@ Otherwise, the kernel would have to find out which pages are no longer needed, w
 a memory limit.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import tempfile

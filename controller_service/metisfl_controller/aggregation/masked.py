@@ -11,8 +11,6 @@ has its server optimiser take that as the gradient. Sums are of unsigned 32-bit 
 Tensors that are not trained are sent whole, as f_k · w_k, and their mean is the sum divided by F.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -17,8 +17,6 @@ gRPC holds a few MiB for each transfer of a large model. The number of transfers
 into the rest of the budget, and into the memory that the budget and the process itself leave (`streams_that_fit`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -5,8 +5,6 @@
 m is the expected number of participants, because the actual number depends on each learner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

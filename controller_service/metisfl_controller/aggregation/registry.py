@@ -1,7 +1,5 @@
 """Finds the class for a rule in `spec.aggregation`, and what that class declares."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """FedAvg with `training.gradientSteps`: in a round with a step, the mean update is a gradient for the optimiser."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from metisfl.wire.layout import Buffer

@@ -1,7 +1,5 @@
 """Weighted sums of uploads, one flat float64 array for each segment of the layout."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 

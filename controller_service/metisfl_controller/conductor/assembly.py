@@ -1,7 +1,5 @@
 """Builds the parts of a conductor, and connects them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Background tasks of the event loop, whose errors are not lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

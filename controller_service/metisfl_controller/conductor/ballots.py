@@ -1,7 +1,5 @@
 """Decides when the sites vote on a version, and stores the outcome (`rounds.values.votes`)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 

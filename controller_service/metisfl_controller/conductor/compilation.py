@@ -1,7 +1,5 @@
 """Compiles the kernels that a federation's rounds need."""
 
-from __future__ import annotations
-
 import gc
 import time
 from collections.abc import Iterable

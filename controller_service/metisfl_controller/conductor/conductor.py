@@ -17,8 +17,6 @@ A synchronous round takes these steps. Each event goes through `_handle`, and ea
    crash could lose. The machine then begins the next round, or ends the run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

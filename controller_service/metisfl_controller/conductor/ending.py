@@ -1,7 +1,5 @@
 """Ends a run: records its outcome, delivers its results, and stops the learners."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field, replace
 

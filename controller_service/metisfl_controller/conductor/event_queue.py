@@ -1,7 +1,5 @@
 """The queue through which all parts of the conductor report events."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Hands the final model and the best version to the sites that want them, before the federation is Complete."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

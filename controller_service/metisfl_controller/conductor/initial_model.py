@@ -1,7 +1,5 @@
 """Adopts the initial model as version 0: a learner's upload, or the file that `spec.initialModel` names."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

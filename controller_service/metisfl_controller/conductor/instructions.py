@@ -4,8 +4,6 @@ An instruction is never stored. It follows from the rule's state and the named m
 version, so a restarted controller gives the same one. A learner says in its results which model it has used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import lru_cache
 from pathlib import Path

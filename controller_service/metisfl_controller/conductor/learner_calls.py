@@ -4,8 +4,6 @@ A learner calls `join`, `ready`, and then `report` for each message, until it ca
 `begin_upload`, `wait_for_space`, its chunks, `finish_upload`, and in any case `end_upload`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ itself is like those of analyses. `rounds.evaluation.masked` decides what is in 
 If metrics are not masked, the only total is that of the result's details (`state.metric_details`), after the run.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace

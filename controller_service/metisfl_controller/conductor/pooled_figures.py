@@ -1,7 +1,5 @@
 """Creates the confusion matrices, ROC curves and calibration curves of the API from the totals of pooled metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Loads the state of an earlier controller, from which the state machine continues."""
 
-from __future__ import annotations
-
 from metisfl.spec.protocol import ProtocolSpec, ProtocolType
 from metisfl_controller.conductor.summation.masked import stored_progress
 from metisfl_controller.rounds.phases import Resumed

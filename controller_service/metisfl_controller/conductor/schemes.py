@@ -1,7 +1,5 @@
 """Chooses the classes that run a round, depending on how updates are protected: by masks, encryption or noise."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from metisfl.schemes import Scheme

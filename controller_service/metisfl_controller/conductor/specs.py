@@ -1,7 +1,5 @@
 """A federation's latest spec, and the one in effect."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any

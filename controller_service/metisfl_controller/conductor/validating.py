@@ -1,7 +1,5 @@
 """Validates a run's result when the run completes: takes the masked totals that it needs, and stores the document."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import dataclass
 from functools import partial

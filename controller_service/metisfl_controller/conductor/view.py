@@ -1,7 +1,5 @@
 """A read-only view of the conductor for the REST server and the simulator. It creates the documents of the API."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path

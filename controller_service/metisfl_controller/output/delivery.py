@@ -9,8 +9,6 @@ If the credentials do not allow listing objects, a store answers 403 for a missi
 may not be read. The first lineage file is then created only if none exists, and never replaced.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence

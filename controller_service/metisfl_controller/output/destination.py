@@ -1,7 +1,5 @@
 """The interface of destinations for models, and their errors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import BinaryIO, Protocol
 

@@ -1,7 +1,5 @@
 """A folder on a mounted volume as a destination."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

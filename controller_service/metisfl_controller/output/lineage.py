@@ -1,7 +1,5 @@
 """The lineage file, which describes how each model was created: rounds, contributors and spec."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Mapping

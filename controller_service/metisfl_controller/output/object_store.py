@@ -5,8 +5,6 @@ uplinks may be slow, and S3 may take minutes to assemble an object from its part
 earlier.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import math

@@ -20,8 +20,6 @@ This module has the phases and their transitions. `start`, `training` and `evalu
 protocol adds no branches here. `sources` decides when a round is due.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 
 from metisfl.api.reasons import RunReason

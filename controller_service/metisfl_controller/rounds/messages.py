@@ -1,7 +1,5 @@
 """The events that the state machine receives, and the commands that it returns."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The phases of a federation, and the state from which a restarted controller continues."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

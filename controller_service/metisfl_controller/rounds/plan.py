@@ -1,7 +1,5 @@
 """The settings of a Federation that the state machine needs, as plain numbers and functions."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """Rounds on request: an aggregator's controller only trains when its parent has sent a model."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ An aggregator sends its group's controller (`spec.parent`) a model with `POST /v
 next version, and one round is trained from it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import Enum, auto

@@ -6,8 +6,6 @@ Here the evaluators' metrics are the result, so a missing evaluator is never lef
 every evaluator that has a pod, and for one of each external group, or else for `selection.minLearners` of them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Security endpoints of the REST API: the audit trail and the announced pods. Also checks the API token."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -1,8 +1,6 @@
 """The audit trail: learners that joined, certificates that were issued, and requests that were refused. Entries are
 logged immediately, and stored in the database soon after."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

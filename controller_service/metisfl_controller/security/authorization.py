@@ -1,7 +1,5 @@
 """Checks in every call except Enroll whether the client's certificate belongs to the learner."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NoReturn, Protocol

@@ -1,8 +1,6 @@
 """The controller's TLS folder: the server's certificate and the client issuer. Both are read again when the files
 change."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from datetime import UTC, datetime

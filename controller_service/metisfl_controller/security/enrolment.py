@@ -1,7 +1,5 @@
 """The Enroll call: issues learners' certificates for certificate requests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

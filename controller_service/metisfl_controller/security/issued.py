@@ -15,8 +15,6 @@ A controller that was restored from a backup does not know the certificates that
 successor in place of the learner's recorded certificates. For that, each learner's newest entry outlasts its expiry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 

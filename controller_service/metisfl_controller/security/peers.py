@@ -1,7 +1,5 @@
 """Reads the client certificate of a connection."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import lru_cache
 

@@ -1,7 +1,5 @@
 """Creates the security components at startup."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

@@ -4,8 +4,6 @@ Uses a separate connection, so that certificates do not wait while a large model
 and raise StateError if the disk fails.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 With `PUT /v1/ending`, `metisfl run` tells them how the run ends.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from fastapi import APIRouter, Depends, HTTPException, Request, Response

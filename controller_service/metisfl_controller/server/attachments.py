@@ -6,8 +6,6 @@ an upload of up to 1 MiB as one message. Attachments occupy gRPC's buffers, so t
 tasks that have them.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from metisfl.proto.v1 import controller_pb2 as pb

@@ -4,8 +4,6 @@ gRPC receives up to 4 MiB of a call, the maximum size of a message, even if it i
 a call are refused before their first message is read, and each client can only have a few calls at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """The interface through which handlers use a call, and functions that read its messages with time limits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Downloads take turns for each chunk, not for a whole model, so that no learner waits long enough to give up.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,8 +1,6 @@
 """`GET /v1/events`: server-sent events. The first ones describe the whole federation, and later ones what has
 changed."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Runs the handlers of calls directly on a gRPC server."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

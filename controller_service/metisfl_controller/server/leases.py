@@ -1,7 +1,5 @@
 """Checks that the client of a call may act as a learner."""
 
-from __future__ import annotations
-
 import grpc
 
 from metisfl_controller.conductor.learner_calls import LearnerCalls

@@ -5,8 +5,6 @@ learner also reserves time for its upload, from the speed of its last download. 
 this: at 1 Mbit/s, a model of 1 MiB takes 17 s down and up, which would waste much of a short round for fast learners.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 

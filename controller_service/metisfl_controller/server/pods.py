@@ -1,7 +1,5 @@
 """The route on which the operator reports the learners' pods."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from fastapi import APIRouter, Response

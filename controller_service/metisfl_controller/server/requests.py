@@ -1,7 +1,5 @@
 """Rounds on request, the part of the REST side that an aggregator uses."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from typing import Annotated, BinaryIO

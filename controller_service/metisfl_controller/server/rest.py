@@ -1,7 +1,5 @@
 """The REST side: status, history and models for people, dashboards and the operator, and the web page."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from dataclasses import replace

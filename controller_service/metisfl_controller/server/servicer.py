@@ -5,8 +5,6 @@ has to join again. NOT_FOUND for a download means that the task has ended. DATA_
 be sent again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from functools import cached_property

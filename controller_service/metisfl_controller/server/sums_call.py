@@ -1,7 +1,5 @@
 """The gRPC call Sums, on which learners contribute to statistics or analyses until these are known."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The REST routes of statistics and analyses: their results for people, and a group's sums for its aggregator."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 
 from fastapi import APIRouter, HTTPException, Request, Response

@@ -8,8 +8,6 @@ Copying a model evicts the interpreter's code and objects from the processor's c
 together take each step together: see `_wait_for_other_calls`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial

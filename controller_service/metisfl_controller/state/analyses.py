@@ -4,8 +4,6 @@ The totals of steps are not stored, because they have small counts. A restarted 
 same contributors again, which gives the same total and reveals nothing new.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 

@@ -1,7 +1,5 @@
 """The table with copies of the learners' code and parameters: see `metisfl.user_code.kept_code`."""
 
-from __future__ import annotations
-
 import sqlite3
 
 from metisfl.spec import FederationSpec

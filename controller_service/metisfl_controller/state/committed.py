@@ -1,7 +1,5 @@
 """The committed state for the servers, and the thread that stores it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence, Set
 from concurrent.futures import Future, ThreadPoolExecutor

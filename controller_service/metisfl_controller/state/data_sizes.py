@@ -1,7 +1,5 @@
 """The sizes of their data that learners and evaluators have reported, and their table in the history."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Connections to `history.sqlite`."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

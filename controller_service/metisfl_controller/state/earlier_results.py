@@ -4,8 +4,6 @@ Such a version is *pending* until it has been evaluated again. The new metrics r
 stored here. Its row in `panels` stays as it was, because the order of those rows says when the sites changed.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 

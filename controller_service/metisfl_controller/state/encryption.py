@@ -1,7 +1,5 @@
 """What the controller knows about encrypted versions: their scheme, and the fingerprint of the learners' key."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

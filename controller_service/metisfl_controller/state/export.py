@@ -5,8 +5,6 @@ not contain learners' updates, data that the aggregation rule keeps about single
 tokens.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sqlite3

@@ -4,8 +4,6 @@ The file and the checksums in the history cannot change in one step. A marker fi
 controller that starts with the marker computes the checksums again, from whichever complete file it finds.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import replace
 from typing import BinaryIO

@@ -1,7 +1,5 @@
 """Reads a safetensors file as the initial model, with the layout of the learners' model."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

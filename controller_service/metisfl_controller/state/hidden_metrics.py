@@ -4,8 +4,6 @@ A site can hide its metrics (`metisfl join --no-report`). If it is the only one,
 metrics of all others. So those of the largest other site are hidden too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 
 from metisfl_controller.rounds.values.evaluation import EvaluationReport

@@ -1,7 +1,5 @@
 """Reads the history of a federation from its database."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """Adds rounds and metrics to the history. Each function is part of its caller's transaction."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable, Mapping

@@ -5,8 +5,6 @@ Missing data are reported, and not created again. Without its history, a control
 overwrite the existing models.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Stores the latest updates of each learner for inspection. Nothing else uses them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass

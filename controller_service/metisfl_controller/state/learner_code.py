@@ -1,7 +1,5 @@
 """The digests of the code with which learners have joined, and their table in the history."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator

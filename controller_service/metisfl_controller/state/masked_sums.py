@@ -6,8 +6,6 @@ because learners only answer for one set of them. If the round is repeated, the 
 without a checksum: it says who may repeat the round.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Mapping

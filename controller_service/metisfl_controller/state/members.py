@@ -1,7 +1,5 @@
 """What learners have announced and whether they are there, and the table of that in the history."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import time

@@ -4,8 +4,6 @@ Release 0.10.0 stored no method, and trained locally while a site could not take
 and its sites.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from enum import StrEnum

@@ -4,8 +4,6 @@ The totals of the result are stored here, and not with the metrics by which vers
 means of the sites' AUCs would change which version is the best.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Mapping

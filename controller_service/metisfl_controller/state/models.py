@@ -4,8 +4,6 @@ Files are read and written in pieces, directly from and to the flat buffer, so t
 in memory.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The named models that a user's rule keeps with each version. Their files have the form of the version's own."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Opens the state directory for one federation: locks it, checks it, and records that a controller starts."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Sequence, Set

@@ -1,7 +1,5 @@
 """The table of the history that says who has evaluated each version."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from functools import lru_cache

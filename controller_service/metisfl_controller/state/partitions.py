@@ -1,7 +1,5 @@
 """Stores how the data is divided among the learners, so that a later start notices if rows have moved."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

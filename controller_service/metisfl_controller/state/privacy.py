@@ -1,7 +1,5 @@
 """The record of the privacy that a federation has spent. It only grows, and archives and claims carry it."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ published file is assembled from both while it is read, so it needs no disk spac
 their part of the checksum is only computed once.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Data classes for the contents of the state directory."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The learners and their leases. Pure: the time is an argument, and nothing is sent."""
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections import Counter

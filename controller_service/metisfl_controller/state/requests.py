@@ -1,7 +1,5 @@
 """Stores the last request of an aggregator in the state directory, so that a restarted controller can continue."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict, ValidationError

@@ -1,7 +1,5 @@
 """Stores the state of aggregation rules, such as an optimiser's moments, with each version."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Set
 from dataclasses import dataclass

@@ -1,8 +1,6 @@
 """Records which code the learners ran in which rounds. The operator replaces all pods, the controller's too, when the
 code changes, so each round has one revision of it."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 A learner that has trained with that split keeps it. With another one, it would evaluate on rows that it has trained on.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Stores a table's statistics, and the sums that lead to them until they are known."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from dataclasses import dataclass

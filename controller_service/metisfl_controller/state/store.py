@@ -5,8 +5,6 @@ row always refers to a complete file, whenever the controller stops. All methods
 time.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import time

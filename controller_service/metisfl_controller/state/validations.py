@@ -1,7 +1,5 @@
 """The table of the history with the parts of each version's validation, and with the result's finished one."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Mapping

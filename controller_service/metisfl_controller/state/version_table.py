@@ -1,7 +1,5 @@
 """The table `versions`, and the model's unsent tensors."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The table of the history with the votes on the best version."""
 
-from __future__ import annotations
-
 import sqlite3
 
 from metisfl.local_baseline import Criterion

@@ -1,7 +1,5 @@
 """The federation's list of warnings, and its table in the history."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -6,8 +6,6 @@ factors become shares of the model. Clipping, FedNova's normalisation and a serv
 updates, and are not part of their weights.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace

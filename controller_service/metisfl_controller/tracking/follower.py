@@ -3,8 +3,6 @@
 The controller stores nothing about trackers. After a start or a failure, it asks the tracker which points it has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """A run on an MLflow server as a `Tracker`. Only this module imports MLflow."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 import time

@@ -1,7 +1,5 @@
 """Prepares the variables from which MLflow's client takes its settings. The client has no arguments for them."""
 
-from __future__ import annotations
-
 import os
 
 from metisfl.host.library_defaults import NO_CALLS_HOME, set_library_defaults

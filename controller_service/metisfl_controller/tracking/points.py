@@ -1,7 +1,5 @@
 """Reads the history as points for trackers, each when it cannot change any more."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 

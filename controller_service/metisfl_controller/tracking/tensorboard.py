@@ -4,8 +4,6 @@ It uses TensorBoard's records, and not a `SummaryWriter`. Those of TensorBoard a
 and import TensorFlow or PyTorch if these are installed, which would add hundreds of megabytes to a controller.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """The trackers that a federation's spec names, and the warning about them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

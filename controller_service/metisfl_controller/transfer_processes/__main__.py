@@ -1,8 +1,6 @@
 """One transfer process. The controller starts it with the descriptors of its link and of the shared memory, and with
 `Arguments` as JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import gc

@@ -1,7 +1,5 @@
 """Measures the load of the event loop, and recommends transfer processes if they would shorten the rounds."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

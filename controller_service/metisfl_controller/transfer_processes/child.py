@@ -1,7 +1,5 @@
 """One transfer process as the main process sees it: its life, and the handlers of its calls."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Stores the chunks of an upload in its slot, in a transfer process."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from metisfl.wire.frames import ChunkFrame

@@ -21,8 +21,6 @@ A transfer process sends:
     alive       the CPU seconds of the event loop since the last such record; the first one says that the port is open
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import marshal

@@ -1,7 +1,5 @@
 """Reserves the learners' port for the transfer processes of one controller."""
 
-from __future__ import annotations
-
 import socket
 
 from metisfl.host.listening import listen

@@ -1,7 +1,5 @@
 """The main process's side of a call that a transfer process serves."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

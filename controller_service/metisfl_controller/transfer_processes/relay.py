@@ -1,7 +1,5 @@
 """A transfer process's side of the calls: it carries out the records of the main process."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

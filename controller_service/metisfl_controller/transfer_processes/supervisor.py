@@ -1,7 +1,5 @@
 """Starts the transfer processes of a controller, replaces those that end, and stops them."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

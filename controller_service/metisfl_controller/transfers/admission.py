@@ -18,8 +18,6 @@ If all slots are used by slow uploads, moving some of them would only let other 
 waiting uploads are received in files.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass

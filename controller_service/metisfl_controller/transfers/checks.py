@@ -1,7 +1,5 @@
 """Checks what learners declare about uploads and evaluations."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ If a model does not fit in the memory budget, its messages would not fit either.
 each learner, a few chunks at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Sequence

@@ -6,8 +6,6 @@ trying. So it measures the throughput, doubles the number of uploads, and keeps 
 risen. It tries again from time to time, because other sites have other links.
 """
 
-from __future__ import annotations
-
 import math
 
 from metisfl.wire.limits import CHUNK_BYTES

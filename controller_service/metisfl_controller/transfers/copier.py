@@ -8,8 +8,6 @@ With TLS, the thread also verifies the checksums, which saves a tenth of the eve
 makes rounds on two cores slower, so the loop verifies each chunk while it is in the cache of its core.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

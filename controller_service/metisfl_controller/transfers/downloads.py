@@ -1,7 +1,5 @@
 """Downloads, encoded once for all learners: versions of the global model, its frozen tensors, and a swarm's updates."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -4,8 +4,6 @@ It is written to disk chunk by chunk, and does not use the memory budget. It is 
 complete, and only counts after version 0 was committed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Opens the model in `spec.initialModel`: a local file, or one that is downloaded first."""
 
-from __future__ import annotations
-
 import asyncio
 import filecmp
 import hashlib

@@ -1,7 +1,5 @@
 """Counts the uploads that are being received, and the bytes that all uploads have delivered."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 
 

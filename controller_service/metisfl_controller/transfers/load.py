@@ -1,7 +1,5 @@
 """Measures whether the controller could receive more than it does."""
 
-from __future__ import annotations
-
 import time
 
 from metisfl_controller.cgroups import available_cpus

@@ -4,8 +4,6 @@ httpx's own handling of the variables does not match networks in `no_proxy`, and
 that it does not support, even if no request would use them.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 

@@ -3,8 +3,6 @@
 httpx only repeats attempts to connect. It does not repeat a request whose body has broken off, nor ask for the rest.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import shutil

@@ -4,8 +4,6 @@ It is one sparse file without a name (memfd), so the size of /dev/shm does not m
 last process. Only pages in use count towards the memory limit. Linux only.
 """
 
-from __future__ import annotations
-
 import itertools
 import mmap
 import os

@@ -4,8 +4,6 @@
 Everything that may wait for a disk, including creating files, runs in the executor's threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import shutil

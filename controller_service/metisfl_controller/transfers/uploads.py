@@ -1,7 +1,5 @@
 """Uploads in progress: their state and their slots."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

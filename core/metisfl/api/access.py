@@ -4,8 +4,6 @@ Clients usually send `Authorization: Bearer <token>`. An API server that proxies
 token may also be sent in a header of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from urllib.parse import urlencode
 

@@ -4,8 +4,6 @@ A value is None if it cannot be estimated, or if it would reveal a count below `
 and p-values are two-sided.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated, Any, Literal
 

@@ -1,7 +1,5 @@
 """What `GET /v1/events` sends, and what a report holds: the data of the web page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The client of a controller's REST API, for local runs, cluster commands, the operator and aggregators."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace

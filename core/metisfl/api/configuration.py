@@ -1,7 +1,5 @@
 """Identifies a version of the controller's configuration, so that the operator can tell when it has been read."""
 
-from __future__ import annotations
-
 import hashlib
 
 

@@ -4,8 +4,6 @@ JSON keys are in camelCase like those of the Federation object. Times are RFC 33
 so an older command line can watch a newer controller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum

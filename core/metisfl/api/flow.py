@@ -1,7 +1,5 @@
 """The rows that criteria have excluded, in the documents of statistics and analyses."""
 
-from __future__ import annotations
-
 from pydantic import Field
 
 from metisfl.api.documents import _Document

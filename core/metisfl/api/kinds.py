@@ -1,7 +1,5 @@
 """The kinds of numbers in results. Each numeric field declares one, which decides how it is published."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Annotated
 

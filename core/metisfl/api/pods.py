@@ -1,7 +1,5 @@
 """What the operator tells a controller about the pods of its learners, with `PUT /v1/pods`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints

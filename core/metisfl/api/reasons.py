@@ -1,7 +1,5 @@
 """Reasons that the controller reports in its documents and in the conditions Progressing, Complete and Failed."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

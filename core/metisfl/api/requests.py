@@ -5,8 +5,6 @@
 `TensorsDocument`. `PUT /v1/tensors/frozen` takes the parent's frozen tensors as a safetensors file.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field

@@ -1,7 +1,5 @@
 """Reads the committed rounds in pages and keeps them, so that only new rounds are requested."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from metisfl.api.documents import FederationDocument, RoundDocument

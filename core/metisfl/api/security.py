@@ -1,7 +1,5 @@
 """What `/v1/audit` answers."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from pydantic import BaseModel, ConfigDict, Field

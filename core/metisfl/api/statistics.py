@@ -1,7 +1,5 @@
 """The document of `/v1/statistics`: what the learners' training rows look like together (docs/tables/columns.md)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Set
 from typing import Annotated, Self

@@ -3,8 +3,6 @@
 httpx takes a third of a second to import, so it is imported on first use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Each type of analysis builds these from its result. The terminal and the web page render them, and know no type.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from pydantic import Field, computed_field

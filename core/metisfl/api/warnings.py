@@ -1,7 +1,5 @@
 """Warnings: problems that do not end a federation, but may make its result worse or less private than expected."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from metisfl.faults import Fault

@@ -1,7 +1,5 @@
 """Checks the database in an archive. It may come from anywhere, so it is not trusted, and nothing in it is executed."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """The manifest of an archive."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Self
 

@@ -1,7 +1,5 @@
 """Reads archives in one pass, and checks everything before it is used."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Writes an archive as a stream of bytes whose size is known in advance."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ A step includes each unit with probability `rate`, and adds noise with `noise` t
 standard deviation. The privacy loss of steps is one Rényi divergence for each of `ORDERS`. Losses add up.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from functools import lru_cache

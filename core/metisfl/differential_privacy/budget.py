@@ -6,8 +6,6 @@ budget is enforced at one order, which is fixed before anything is released (Fel
 The reported ε is the smallest over all orders, as in other tools.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field, replace
 

@@ -4,8 +4,6 @@ It has the Rényi divergences of Gaussian noise with the same σ. It is drawn fr
 integer arithmetic alone, so no rounding of floating-point numbers can reveal what it was added to.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from secrets import randbelow

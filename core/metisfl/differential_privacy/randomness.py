@@ -4,8 +4,6 @@ With PyTorch or JAX on a GPU that has float64, the CPU only draws 32 bytes for e
 generators of GPUs are not cryptographic. The GPU computes the noise from them.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Iterator, Sequence

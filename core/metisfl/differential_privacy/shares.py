@@ -4,8 +4,6 @@ Statistics and training use the same rows, and share one account. Held-out rows 
 account of their own, with the whole budget. Functions raise BudgetSpentError if no noise is enough for the budget.
 """
 
-from __future__ import annotations
-
 from metisfl.differential_privacy.accountant import Divergences, divergences
 from metisfl.differential_privacy.budget import Budget
 

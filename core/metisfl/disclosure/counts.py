@@ -1,7 +1,5 @@
 """Which counts may be shown."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Collection, Iterable
 

@@ -4,8 +4,6 @@ The rules on counts then apply with that number in the place of `minCount`. This
 covers merged values and bins, whose persons could not be added up.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -7,8 +7,6 @@ A part whose name begins with OWN_PREFIX has figures of a single site. Its first
 question's KEYS. The site's gate sets all of it to 0, except the site's own slot if the site has consented.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from typing import Any

@@ -14,8 +14,6 @@ Sites see the basis and the suspects, so both have few digits. Rows `z` have the
 basis.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

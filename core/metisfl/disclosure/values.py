@@ -1,7 +1,5 @@
 """Decides from a numeric column's histogram whether its mean and standard deviation would reveal a few rows."""
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

@@ -4,8 +4,6 @@ The controller states these caveats in its document and tells them to the sites.
 on, also those of a kind that they do not know. So a new caveat only needs a kind and a text here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence, Set
 from enum import StrEnum
 

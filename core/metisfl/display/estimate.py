@@ -1,7 +1,5 @@
 """Estimates how long a federation will still take. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from itertools import pairwise

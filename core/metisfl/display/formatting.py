@@ -1,7 +1,5 @@
 """Formats numbers for display. Pure."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from metisfl.api import BestVersion, FederationDocument, KernelProgress, LearnerDocument

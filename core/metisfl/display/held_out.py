@@ -1,7 +1,5 @@
 """Says how the rows of a table are held out. Pure."""
 
-from __future__ import annotations
-
 from metisfl.spec import FederationSpec
 from metisfl.spec.table import ColumnType
 

@@ -1,7 +1,5 @@
 """Writes estimates with their intervals, with no more digits than these support. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

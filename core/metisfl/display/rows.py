@@ -1,7 +1,5 @@
 """Summarises how many rows the learners hold, how many they use, and how many a metric covers. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence, Set
 from itertools import zip_longest

@@ -1,7 +1,5 @@
 """Shows in a terminal what a command is working on."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

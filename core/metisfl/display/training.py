@@ -1,7 +1,5 @@
 """The line with which a run says how its learners are going to train."""
 
-from __future__ import annotations
-
 import re
 
 from metisfl.spec import FederationSpec

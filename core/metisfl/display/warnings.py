@@ -1,7 +1,5 @@
 """The federation's warnings as lines for a terminal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from metisfl.api import WarningDocument

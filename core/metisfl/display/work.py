@@ -1,7 +1,5 @@
 """Long work of learners as text, such as `north-0 is training: 41 %, about 1 h 50 min left`."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from metisfl.api.documents import FederationDocument, LearnerActivity, WorkDocument

@@ -1,7 +1,5 @@
 """Decrypts a model that is being saved."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager

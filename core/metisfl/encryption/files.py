@@ -1,7 +1,5 @@
 """Decrypts the file of a version. This needs the model key, and nothing from a controller."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

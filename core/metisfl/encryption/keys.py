@@ -4,8 +4,6 @@ Its file is text, so that people can send it as they would send a password. The 
 secret with three check bytes in Base32. Case, white space, punctuation and the text around the word are ignored.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """Rounds a mean that a learner has computed to its tensor's dtype, as the controller does in the clear."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

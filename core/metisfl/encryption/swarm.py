@@ -11,8 +11,6 @@ An object is bound to its federation and round. An update also names its task, i
 that it was trained from.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Iterator

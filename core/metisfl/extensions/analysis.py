@@ -1,7 +1,5 @@
 """The interface of an analysis: the controller asks, each site answers with sums, and the controller takes a step."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Their parameters have the names and the defaults of the arguments of Flower's classes.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Any, ClassVar

@@ -4,8 +4,6 @@ The rule runs in a child process, so that its imports and its output do not reac
 works without an answer, so it waits only briefly for one.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

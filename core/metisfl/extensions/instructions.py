@@ -1,7 +1,5 @@
 """Calls the method `instruct` of a user's rule, and checks its instructions and its named models."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """The classes that users derive from, and the values that their methods receive."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

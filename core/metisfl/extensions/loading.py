@@ -1,7 +1,5 @@
 """Loads the classes that `custom` names in a spec, and calls them."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from pathlib import Path

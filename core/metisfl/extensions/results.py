@@ -1,7 +1,5 @@
 """Checks what the user's rule and selection return."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Finds state that a user's rule or selection keeps outside of its instance, where a restart would lose it."""
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import pickle

@@ -1,8 +1,6 @@
 """The pod of an aggregator. It is the pod of its group's controller, so it starts from the options of
 `spec.controller`, and also runs the image of the learner group."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from metisfl.federation.inheritance import Settings

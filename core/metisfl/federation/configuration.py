@@ -1,7 +1,5 @@
 """What a controller is told about its federation."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from metisfl.spec import Federation, parse_federation

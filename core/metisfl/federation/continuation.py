@@ -1,7 +1,5 @@
 """Decides which edits continue a complete federation, in a cluster and on one machine."""
 
-from __future__ import annotations
-
 from pydantic.alias_generators import to_camel
 
 from metisfl.api.reasons import RunReason

@@ -3,8 +3,6 @@
 A request is an annotation with a time. It is not part of the spec, so that GitOps tools do not revert it. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any

@@ -8,8 +8,6 @@ The coordinator knows the updates of its own learners, and could subtract them f
 all of these, and three more. Every site enforces that number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ A stored spec only has the fields that its user has set, also in a cluster, beca
 protocol. So the run's history decides: later releases add a mark to its fixed fields.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, suppress
 from pathlib import Path

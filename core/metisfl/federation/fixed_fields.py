@@ -4,8 +4,6 @@ In a cluster, the API server keeps these fields from changing. Files and options
 records the values. Otherwise, a forgotten `--set` could turn secure aggregation off in the middle of a run.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """What an external site needs to know of a federation to run a group for it (`metisfl join --aggregate`)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Self

@@ -4,8 +4,6 @@ The group is a federation of its own, with `spec.parent`. Its controller makes a
 parent's model, and the aggregator sends the mean as its update (`metisfl_learner.aggregator.learner`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

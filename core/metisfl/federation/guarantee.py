@@ -1,7 +1,5 @@
 """What the ε of a federation covers, and what it does not, for its status, its report and its trackers."""
 
-from __future__ import annotations
-
 from metisfl.api.documents import PrivacyDocument
 from metisfl.spec import FederationSpec
 from metisfl.spec.privacy import PrivacyUnit

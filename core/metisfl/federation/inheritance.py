@@ -1,7 +1,5 @@
 """The settings that groups behind aggregators inherit, according to `metisfl.spec.field_table`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

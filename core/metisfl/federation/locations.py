@@ -5,8 +5,6 @@ read the same data if the locations are equal. Only the operator knows the pods,
 controller resolves paths with that description.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Names of a federation's objects that the operator and the command line share."""
 
-from __future__ import annotations
-
 from metisfl.spec import API_GROUP, Federation
 
 LABEL_FEDERATION = f"{API_GROUP}/federation"

@@ -8,8 +8,6 @@ Learners with data of their own can still be added when no partition is left. Th
 they have numbers of their own, but no share of the data that was divided.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Any, Literal, Self

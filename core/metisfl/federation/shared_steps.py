@@ -1,7 +1,5 @@
 """The steps of a federation with shared noise, for its controller and for `metisfl check`. Pure."""
 
-from __future__ import annotations
-
 from metisfl.differential_privacy.accountant import Divergences
 from metisfl.differential_privacy.budget import Budget
 from metisfl.shared_noise import SharedStep, planned_noise

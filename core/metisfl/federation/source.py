@@ -1,7 +1,5 @@
 """The ConfigMap with the learners' code, as the operator and `metisfl submit` identify it."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

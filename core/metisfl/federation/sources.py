@@ -5,8 +5,6 @@ every parameter is treated as one, and the learner picks the parameter from whic
 mounted folder is a source too, for the paths that no parameter names.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """What a Federation requires of its learners, as messages of the wire protocol."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection
 

@@ -5,8 +5,6 @@ kernel immediately, and the kernel has to zero and map new pages for the next on
 take more time than copying.
 """
 
-from __future__ import annotations
-
 import ctypes
 
 # Parameters of mallopt(3).

@@ -1,7 +1,5 @@
 """Folders for cached code. Whoever can write to such a folder can run code as this user, so owners are checked."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil

@@ -5,8 +5,6 @@ because gRPC expects TLS from the first byte. It therefore keeps a symbolic link
 state directory. The link is named after the router's port, and its target is the caller's address.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Recognises errors of full, read-only and broken disks, and explains them."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Saves a model that arrives in pieces. The file is complete and verified, or not written at all."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from pathlib import Path

@@ -3,8 +3,6 @@
 A file is durable once its content has been synced and then, under its final name, the directory that contains it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which optional packages are installed."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from importlib.util import find_spec

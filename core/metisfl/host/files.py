@@ -1,7 +1,5 @@
 """Writes files completely or not at all, and reads text in the encodings that editors use."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Lets the first process of a container be stopped while it starts."""
 
-from __future__ import annotations
-
 import os
 import signal
 

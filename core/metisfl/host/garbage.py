@@ -1,7 +1,5 @@
 """Shortens a process's start and exit, of which garbage collections take a third once a framework is imported."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Finds NVIDIA's GPUs without importing a framework or initialising CUDA."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from itertools import takewhile

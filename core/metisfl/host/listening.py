@@ -1,7 +1,5 @@
 """Listens on IPv4 and IPv6, because a cluster may give its pods addresses of either family."""
 
-from __future__ import annotations
-
 import socket
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 

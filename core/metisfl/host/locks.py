@@ -3,8 +3,6 @@
 The functions import `fcntl` themselves, because Windows lacks it, and commands that work there import this module.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -3,8 +3,6 @@
 Only Linux has them. On other systems, they are temporary files that only their owner can read.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

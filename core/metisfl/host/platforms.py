@@ -1,7 +1,5 @@
 """Differences between Linux and macOS. The rest of the project is the same for both."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -4,8 +4,6 @@ Neither httpx nor urllib matches networks such as 10.0.0.0/8 in `no_proxy`, whic
 addresses. An IPv6 network there makes httpx fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network

@@ -3,8 +3,6 @@
 Python itself searches the folders of PYTHONPATH first, so a user's `random.py` would replace the standard module.
 """
 
-from __future__ import annotations
-
 # Only import modules that Python has already imported, because the standard library may not come first yet.
 import os
 import sys

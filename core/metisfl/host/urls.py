@@ -1,7 +1,5 @@
 """Hides the secrets in URLs, for messages, logs and pages."""
 
-from __future__ import annotations
-
 import re
 
 # A URL may contain quotes. One at its end belongs to the text around it.

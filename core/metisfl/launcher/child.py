@@ -1,7 +1,5 @@
 """What a process needs that a `Launcher` has started."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import io

@@ -1,7 +1,5 @@
 """Says how a child has ended, from its log and its exit status."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -9,8 +9,6 @@ Forks share their hash seed, and the settings that libraries read when they are 
 that, so `metisfl run` only forks it if the project sets `learner.preload`.
 """
 
-from __future__ import annotations
-
 import gc
 import importlib
 import json

@@ -1,7 +1,5 @@
 """Asks a `fork_server` for a process, and follows that process."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import signal

@@ -1,7 +1,5 @@
 """Turns Ctrl-C, SIGTERM and a closed terminal into an exception."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Sequence

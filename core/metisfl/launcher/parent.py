@@ -1,7 +1,5 @@
 """The parent's side: starts children in one process group, and ends them."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

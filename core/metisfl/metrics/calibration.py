@@ -3,8 +3,6 @@
 The sums of one label have shape (3 · BINS,): the examples in each bin, the sum of their risks, and their events.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

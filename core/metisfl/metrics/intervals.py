@@ -5,8 +5,6 @@ that is the method of DeLong et al. (Biometrics 44:837, 1988), and with persons 
 1997). An interval is symmetric on the metric's scale, and takes Student's t for the persons who determine it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple

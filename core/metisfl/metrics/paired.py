@@ -4,8 +4,6 @@ A metric's *pseudo-values* are one number for each example, whose mean is the me
 standard error. The difference of two models' pseudo-values therefore gives that of their difference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ examples in one table. A mean of the learners' own F1 or RMSE does not. Pure.
 Sums are float64 arrays of shape (rows, columns). A metric defines its rows, and has a column for each class or output.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ It travels as the sums named NOISY_COUNTS, of shape (2, cells): the counts with 
 Both add up over sites and aggregators. Negative counts are kept, because setting them to 0 would bias the total.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Histograms of different sites can be added, whereas a mean of their AUCs ignores how examples of different sites rank.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -13,8 +13,6 @@ person, whatever the pooled values turn out to be, so one pass over the examples
 Subgroups have the first two, with SUBGROUPS before the name, and a first axis for each value of each category.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import zlib

@@ -8,8 +8,6 @@ A settings file also counts as data if it is below the path of a mounted volume,
 folder such as Hydra's `configs/data`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

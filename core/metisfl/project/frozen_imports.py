@@ -98,7 +98,7 @@ def _announce(source: bytes, path: str) -> None:
     try:
         # TorchScript compiles what `inspect` returns.
         linecache.cache[path] = (len(source), None, io.StringIO(decode_source(source)).readlines(), path)
-    except SyntaxError, UnicodeError:
+    except (SyntaxError, UnicodeError):
         return  # The compiler names the line.
     if b"numba" in source and _read(path) != source:
         # Numba knows its cached code by the date of today's file, so later programs would run the frozen functions.

@@ -4,8 +4,6 @@ A listed file is still left out if it is data or a secret. A folder or a pattern
 git does not ignore, because nobody has looked at each of its files.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence

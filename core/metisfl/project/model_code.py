@@ -1,7 +1,5 @@
 """Keeps the code beside the model that a site has received, so that `metisfl predict` works on that folder."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The folders above the project get links too, so that a path such as `../data` leads where it did.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Set

@@ -6,8 +6,6 @@ JSON that is cut off, rows show as names of fields that recur. A long list of nu
 text is not recognised. An entry with the key `_target_` describes a Python object, and is not a row.
 """
 
-from __future__ import annotations
-
 import ast
 import configparser
 import csv

@@ -1,7 +1,5 @@
 """Remembers what a check has found in a file, because a sweep checks the same project for each of its runs."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from functools import wraps

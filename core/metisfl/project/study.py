@@ -4,8 +4,6 @@ The files are the project's Python files, and the others that `learner.files` li
 contents (`frozen_imports`), and the controller keeps them, so what ran is what was kept.
 """
 
-from __future__ import annotations
-
 import re
 import zipfile
 from collections.abc import Iterator, Mapping, Sequence, Set

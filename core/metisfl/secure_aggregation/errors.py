@@ -1,7 +1,5 @@
 """The error of secure aggregation."""
 
-from __future__ import annotations
-
 
 class SecureAggregationError(ValueError):
     """A message does not belong to the session, or a step would reveal more than the sum. There is no result."""

@@ -4,8 +4,6 @@ A value times its learner's weight is written in fixed point, as PIECES signed w
 and three after it. The words of 1,000 learners add up to less than 2³⁰, so a mask that is left over is noticed.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -16,8 +16,6 @@ where k / 2 in a row are missing at two places, which gives the last line; other
 of each part. For 200 learners k = 68 and t = 36, for 1000 they are 112 and 58.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from functools import lru_cache

@@ -20,8 +20,6 @@ Deriving the masks from the statement would protect as well, but a difference wo
 of an error.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace

@@ -1,8 +1,6 @@
 """The keys of a session: X25519 for key agreement, HKDF to derive a key for each purpose, and AES-GCM to encrypt
 shares."""
 
-from __future__ import annotations
-
 import secrets
 
 from cryptography.exceptions import InvalidTag

@@ -1,7 +1,5 @@
 """A learner's side of a session."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Mapping
 from types import MappingProxyType

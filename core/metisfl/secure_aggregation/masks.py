@@ -4,8 +4,6 @@ A mask is as long as the vector, but never in memory as a whole: each thread tak
 and adds all masks to a piece while it is in the processor's cache.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass

@@ -23,8 +23,6 @@ shared noise unless its sum fits into 16 bits without rounding. So does a tensor
 of the root mean square of its changes in the previous round, or be about as large as their median.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import secrets

@@ -13,8 +13,6 @@ and the bound of the error doubles. With FedNova, it is multiplied by the mean n
 `localMomentum` if that is set.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

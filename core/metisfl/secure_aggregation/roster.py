@@ -1,7 +1,5 @@
 """The information that all learners of a session have: their keys, and the minimum number of contributors."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection
 from dataclasses import dataclass, replace

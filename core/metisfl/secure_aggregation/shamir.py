@@ -4,8 +4,6 @@ The secret is the constant term of a random polynomial of degree threshold − 1
 of holder x, from 0, is its value at x + 1.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Mapping
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The controller's part of a session after the sum is complete: determines which masks to remove."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey

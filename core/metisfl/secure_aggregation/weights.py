@@ -4,8 +4,6 @@ The controller knows the number of examples and steps of all learners, and compu
 sums.
 """
 
-from __future__ import annotations
-
 from metisfl.secure_aggregation.errors import SecureAggregationError
 
 

@@ -1,7 +1,5 @@
 """Stores what has been spent of a privacy budget. A damaged file never counts as an empty one."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import defaultdict

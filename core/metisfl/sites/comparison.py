@@ -1,7 +1,5 @@
 """What a site has gained: the run's result beside its local baseline, on its own held-out examples."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Self

@@ -1,7 +1,5 @@
 """The studies that a site has joined with a release that had no floors. It keeps taking part in them without floors."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 `metisfl_learner.privacy.floors` enforces them. This module does not import pydantic, so that learners start faster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

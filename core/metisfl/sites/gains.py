@@ -3,8 +3,6 @@
 Only the end of the run shows which version is the result, and which round of the baseline is its best.
 """
 
-from __future__ import annotations
-
 import zipfile
 from contextlib import suppress
 from pathlib import Path

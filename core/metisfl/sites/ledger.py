@@ -4,8 +4,6 @@ Each line is a JSON object with `time`, `kind` and `digest`. The digest is the S
 the line's other fields, so that a changed or removed line is noticed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The files in the state directory through which `metisfl join` and the program that runs it talk to each other."""
 
-from __future__ import annotations
-
 import json
 from enum import StrEnum
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Keeps a study from replacing the models of another one in the folder of `metisfl join --output`."""
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import suppress
 from datetime import date

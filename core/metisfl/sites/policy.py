@@ -6,8 +6,6 @@ A policy allows nothing that was added after it was written. So a new kind of an
 of one, and is refused without it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -6,8 +6,6 @@ the rows of analyses (`row_history`), `NAME.shared` what each learner has spent 
 the models whose metrics are in masked totals (`totalled_models`).
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -3,8 +3,6 @@
 A confined learner cannot open the folder of the records. It asks `metisfl_site.confinement.record_server` instead.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

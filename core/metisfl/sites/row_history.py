@@ -4,8 +4,6 @@ It is the folder `NAME.sets`. `index.json` lists the sets. Each other file is a 
 named by its SHA-256, so equal ones are stored once and damage is noticed. No file has a value of a row.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ edited rows cannot be told from new ones, and as few persons as possible are ass
 allowed columns counts as such an edit.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What a study asks of one site. A steward approves it, and `metisfl_learner.privacy.approval` enforces it."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A study that starts from another one's result evaluates the same model on the sa
 less, the difference of the two totals would be that site's own metrics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """`spec.aggregation`: how updates become the next global model."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

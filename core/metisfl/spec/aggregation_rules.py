@@ -5,8 +5,6 @@ To add a rule, add its name and its row here, its parameters to `metisfl.spec.ag
 tests/unit/test_aggregation_rules.py names missing parts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, StrEnum, auto

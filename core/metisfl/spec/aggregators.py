@@ -3,8 +3,6 @@
 An aggregator is a learner of one federation, its parent, and the controller of another, its group.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 from pydantic import Field

@@ -1,7 +1,5 @@
 """`spec.analyses`: regressions, survival curves, baseline tables and trees, computed from sums over the sites."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`spec.evaluation.best`: which version is kept as the best one."""
 
-from __future__ import annotations
-
 from metisfl.local_baseline import Criterion
 from metisfl.spec.conditions import equals, has
 from metisfl.spec.constraint import Constraint, require

@@ -1,7 +1,5 @@
 """Constraints on combinations of settings in different parts of `spec`."""
 
-from __future__ import annotations
-
 from metisfl.spec.aggregation_rules import WithoutRounds, rules_that
 from metisfl.spec.conditions import above, equals, has, one_of
 from metisfl.spec.constraint import Constraint, require

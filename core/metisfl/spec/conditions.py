@@ -5,8 +5,6 @@ its model. If it has none, or if an optional object above it is not set, every t
 `~equals("protocol.synchronous.lateUpdates", "NextRound")` holds without `synchronous`, unlike `equals(…, "Drop")`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass

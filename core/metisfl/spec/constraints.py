@@ -1,7 +1,5 @@
 """All constraints across fields, collected from the modules for the parts of `spec`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`spec.controller`: the controller's pod, its memory and its volume."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

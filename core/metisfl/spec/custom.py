@@ -1,7 +1,5 @@
 """`custom` of `spec.aggregation` and `spec.selection`: a class of the user that runs in the controller."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

@@ -7,8 +7,6 @@ Statistics, analyses and models see only that table, a `DerivedTable`. Its `reci
 and for a site's policy.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """What `spec.privacy.differentialPrivacy` requires of the other parts of a spec."""
 
-from __future__ import annotations
-
 from metisfl.secure_aggregation.graph import LARGEST_COMPLETE, most_colluders
 from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import AggregationRule

@@ -1,7 +1,5 @@
 """The constraints of secure aggregation with CKKS, and those of the Secret with the model key."""
 
-from __future__ import annotations
-
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.conditions import equals, has, one_of, twins, value_at
 from metisfl.spec.constraint import Constraint, Setting, require

@@ -1,7 +1,5 @@
 """`spec.evaluation.allLearners`: the settings with which unselected learners cannot evaluate between rounds."""
 
-from __future__ import annotations
-
 from metisfl.spec.conditions import equals
 from metisfl.spec.constraint import Constraint, Setting
 from metisfl.spec.overlap import OVERLAP

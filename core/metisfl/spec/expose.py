@@ -1,7 +1,5 @@
 """`spec.controller.expose`: how learners outside of the cluster reach the controller."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

@@ -3,8 +3,6 @@
 Python's parser finds the structure, and nothing is compiled or executed. `metisfl.tables.evaluation` computes a tree.
 """
 
-from __future__ import annotations
-
 import ast
 import datetime
 import difflib

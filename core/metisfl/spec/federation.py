@@ -5,8 +5,6 @@ attribute docstrings. Only values that work are accepted; everything else is ref
 has its own module, with the constraints across its fields. `metisfl.spec.constraints` collects them.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, model_validator

@@ -4,8 +4,6 @@ behind an aggregator and in a simulation.
 A row covers the fields below its path. tests/unit/spec/test_field_table.py names missing rows.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

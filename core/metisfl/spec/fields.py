@@ -4,8 +4,6 @@ Kubernetes objects hold no floats (API conventions), so real numbers are decimal
 `Decimal` where they are used.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated, Any
 

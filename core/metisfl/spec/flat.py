@@ -1,7 +1,5 @@
 """The fields of `spec` as a flat table, for comparing and tracking runs."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

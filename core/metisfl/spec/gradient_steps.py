@@ -5,8 +5,6 @@ settings later. The learners then train locally in all rounds. A site that canno
 learners of a round must do the same, and one site must not decide that everybody gets a worse model.
 """
 
-from __future__ import annotations
-
 from metisfl.schemes import Scheme
 from metisfl.spec.aggregation import AggregationSpec
 from metisfl.spec.aggregation_rules import AggregationRule

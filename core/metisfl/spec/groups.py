@@ -1,7 +1,5 @@
 """`spec.learnerGroups`: where learners run, and how many."""
 
-from __future__ import annotations
-
 import math
 from enum import StrEnum
 from typing import Annotated

@@ -1,7 +1,5 @@
 """`spec.initialModel`: where version 0 comes from."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """`spec.learner`: what every learner runs."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field, StringConstraints

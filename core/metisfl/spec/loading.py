@@ -1,7 +1,5 @@
 """Loads Federations from YAML text and API objects, with error messages that say what to do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Constraints on members that may only be set for some values of another member, such as `momentum` of a server
 optimiser."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import reduce
 

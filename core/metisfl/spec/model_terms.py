@@ -1,7 +1,5 @@
 """The entries of a regression's `terms`: a column, `spline(column, knot, …)`, or an interaction of these, `a:b`."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence

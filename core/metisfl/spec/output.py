@@ -1,7 +1,5 @@
 """`spec.output`: where models go, beside the controller's volume."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

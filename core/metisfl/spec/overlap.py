@@ -4,8 +4,6 @@ The controller sees ordinary rounds. A learner assumes that it takes part in the
 is about the last one plus its own update (`metisfl_learner.session.overlap`).
 """
 
-from __future__ import annotations
-
 from metisfl.spec.aggregation_rules import rules_that
 from metisfl.spec.conditions import equals, has, one_of
 from metisfl.spec.constraint import Constraint, Setting

@@ -1,7 +1,5 @@
 """`--set path=value`: changes a value of a Federation before it is validated."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any

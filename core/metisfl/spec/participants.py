@@ -1,7 +1,5 @@
 """Checks whether a round can have enough participants for other settings."""
 
-from __future__ import annotations
-
 from metisfl.spec import groups
 from metisfl.spec.conditions import Json
 

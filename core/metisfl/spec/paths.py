@@ -1,7 +1,5 @@
 """Finds the type that the models declare at a path of keys and indices."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from types import NoneType, UnionType
 from typing import Annotated, Any, Union, get_args, get_origin

@@ -7,8 +7,6 @@ resources, mounts and tolerations, so these are written here.
 `hack/pod-schema` writes `pod_schema.json`. There, a type is a name, `[TYPE]` for a list, or `{"*": TYPE}` for a map.
 """
 
-from __future__ import annotations
-
 import difflib
 import json
 import re

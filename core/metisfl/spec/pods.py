@@ -4,8 +4,6 @@ Settings that Kubernetes defines have the same names as in a pod and are passed 
 them when the StatefulSet is applied, and `pod_schema` lets `metisfl validate` do so earlier.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

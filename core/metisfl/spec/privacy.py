@@ -1,7 +1,5 @@
 """`spec.privacy`: secure aggregation and differential privacy."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Error messages about invalid Federations, for the person who wrote them."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Iterable, Mapping, Sized

@@ -1,7 +1,5 @@
 """`spec.protocol`: how training is organised."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

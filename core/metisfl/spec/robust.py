@@ -1,7 +1,5 @@
 """Members of `spec.aggregation` for robust rules, and the number of learners that these rules need."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

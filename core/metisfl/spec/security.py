@@ -1,7 +1,5 @@
 """`spec.security`: how a federation is protected."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

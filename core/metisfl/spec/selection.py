@@ -1,7 +1,5 @@
 """`spec.selection`: who takes part in a round."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """`spec.aggregation.serverOptimizer`: what the mean of the updates does to the global model."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from metisfl.spec.conditions import equals, has

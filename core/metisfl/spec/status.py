@@ -3,8 +3,6 @@
 Small, and rebuilt from observation at any time: nothing is kept here that could not be found out again.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from enum import StrEnum
 from typing import Annotated, Any

@@ -5,8 +5,6 @@ A structural schema (OpenAPI 3.0, as required by apiextensions.k8s.io/v1) has no
 that cannot be expressed are refused, so that the two never differ without notice.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

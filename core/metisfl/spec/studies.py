@@ -1,7 +1,5 @@
 """How `spec.analyses` combines with the rest of a spec. A federation either runs analyses or trains a model."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import Annotated

@@ -1,7 +1,5 @@
 """`spec.table`: the columns of the learners' tables, and how they become a model's inputs."""
 
-from __future__ import annotations
-
 import datetime
 import unicodedata
 from collections import Counter

@@ -1,7 +1,5 @@
 """`spec.termination`: when to stop."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

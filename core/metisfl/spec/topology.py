@@ -1,7 +1,5 @@
 """`spec.topology`: who aggregates the learners' updates."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """`spec.tracking`: experiment trackers that get the federation's metrics."""
 
-from __future__ import annotations
-
 from typing import Annotated, ClassVar
 
 from pydantic import StringConstraints

@@ -1,7 +1,5 @@
 """`spec.training` and `spec.evaluation`: what a learner does with a task."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

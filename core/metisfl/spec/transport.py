@@ -1,7 +1,5 @@
 """`spec.transport`: how models travel."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

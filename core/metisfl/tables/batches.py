@@ -1,7 +1,5 @@
 """Divides the histograms of a wide table among several questions, each of whose answers fits into one message. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The values that one learner adds to the statistics."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any

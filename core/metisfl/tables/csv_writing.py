@@ -1,7 +1,5 @@
 """Writes CSV that a spreadsheet opens correctly, and in which it runs no formulas."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

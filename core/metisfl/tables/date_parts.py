@@ -3,8 +3,6 @@
 A date is a number of days since 1970 on the local calendar, so no time zone is involved here. Its fraction is the hour.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

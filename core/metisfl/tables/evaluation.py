@@ -5,8 +5,6 @@ true if one is true, and anything else that depends on a missing value is missin
 rounding are equal, so 1.2 - 0.9 >= 0.3 holds as it does on paper.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import reduce

@@ -1,7 +1,5 @@
 """How many rows each criterion has excluded, for a flow chart, without small counts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

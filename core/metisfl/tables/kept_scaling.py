@@ -4,8 +4,6 @@ Weights belong to one scaling. With each month's new means, last month's result 
 first round, and could not be compared with what follows.
 """
 
-from __future__ import annotations
-
 import math
 
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument

@@ -1,7 +1,5 @@
 """How the columns of a table become the inputs of a model: the same at every site, and in prediction."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Annotated, Any, Self

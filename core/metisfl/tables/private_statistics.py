@@ -7,8 +7,6 @@ A unit is a training row or a person. A person adds the mean of what their rows 
 The number of units is public, as it is in training.
 """
 
-from __future__ import annotations
-
 import math
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping

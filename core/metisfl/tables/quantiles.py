@@ -1,7 +1,5 @@
 """Quantiles from a fine histogram. A value that many rows share is found exactly, by dividing its cell further."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The sums behind a table's statistics: what each learner adds to them, and how their totals are read."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ often the number of all texts can be halved before it falls below the bucket's c
 including 0, have the same rarity.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from functools import lru_cache

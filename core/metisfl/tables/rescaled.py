@@ -4,8 +4,6 @@ A larger site, or one with other cases, can differ tenfold too, but then it diff
 outcome. Weaker evidence is a mere suspicion. Values that only lie far from the others are none, because sites differ.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Self

@@ -1,7 +1,5 @@
 """Rounds a mean and a deviation whose digits would reveal a hidden count or an outlier."""
 
-from __future__ import annotations
-
 import math
 from decimal import Decimal
 

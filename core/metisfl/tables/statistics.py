@@ -2,8 +2,6 @@
 or follows from them by subtraction. Small counts are merged with others, because a blank could be computed from the
 total."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Works on the columns of a large table in several threads. NumPy and Arrow release the interpreter's lock."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Finds a numeric column that one site seems to record in another unit than other sites. Pure."""
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple, Self
 

@@ -4,8 +4,6 @@ Each certificate is valid from five minutes before it was created, because clock
 creation. No certificate is valid for longer than its issuer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta

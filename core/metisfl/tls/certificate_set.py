@@ -3,8 +3,6 @@
 In a cluster they are stored in Secrets, and on one machine in the run's folder. Both use this module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta

@@ -4,8 +4,6 @@ The controller has one name for all its addresses, which is derived from the fed
 and verify it, whatever load balancer, tunnel or proxy they connect to.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Certificates and keys as PEM, their file names, and the lifetime in a certificate."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

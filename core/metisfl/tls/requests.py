@@ -4,8 +4,6 @@ private key.
 All other fields are ignored, because the issuer decides what the certificate contains.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from cryptography import x509

@@ -4,8 +4,6 @@ gRPC verifies chains with BoringSSL, a fork of OpenSSL, and accepts any trusted 
 including intermediate ones. With the flag for that, gRPC accepts all certificates that OpenSSL accepts.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from datetime import datetime, timedelta

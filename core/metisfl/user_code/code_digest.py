@@ -1,7 +1,5 @@
 """Identifies the code behind an entrypoint without importing it."""
 
-from __future__ import annotations
-
 import ast
 import codecs
 import hashlib

@@ -1,7 +1,5 @@
 """Recognises keys and passwords in a project's files and parameters, so that they are not passed on by accident."""
 
-from __future__ import annotations
-
 import re
 
 _KEY_NAMES = re.compile(

@@ -1,7 +1,5 @@
 """Imports users' classes from entrypoints, `module:Class`, with a specific message for each possible error."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import importlib.util

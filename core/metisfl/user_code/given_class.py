@@ -3,8 +3,6 @@
 The pickle has the class's bytecode, which would crash another version of Python. So it ends with a mark of its own.
 """
 
-from __future__ import annotations
-
 import pickletools
 import re
 import sys

@@ -4,8 +4,6 @@ The controller adds a copy to the history whenever the code or the parameters ch
 `metisfl.project.study` chooses its files.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import zipfile

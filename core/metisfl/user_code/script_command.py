@@ -3,8 +3,6 @@
 It only travels in environment variables, which a site or the owner of the pods sets. No message has a field for it.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -1,7 +1,5 @@
 """What learners announce for secure aggregation, as messages."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 
 from metisfl.proto.v1 import controller_pb2 as pb

@@ -14,8 +14,6 @@ is newer than `OLDEST_PEER` needs a new number there, and a peer that does not a
 Codecs and compressions are not capabilities, because the controller chooses one for all learners: see `transport`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 

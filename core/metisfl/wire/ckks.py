@@ -10,8 +10,6 @@ in the order of its segments (`metisfl.encryption.ckks.models`).
 An update ends with a checksum of its task's id and its records. A version has none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import numpy as np

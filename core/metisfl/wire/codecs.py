@@ -12,8 +12,6 @@ whatever their form, and all others contain whole values. Sections are planar, a
 64 bytes, so that kernels can read them in place.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import cached_property

@@ -1,15 +1,14 @@
 """Optional compression with Zstandard. Each chunk is compressed separately, so that transfers can still be resumed at
 any chunk."""
 
-from __future__ import annotations
-
+from compression import zstd
 from dataclasses import dataclass
 from enum import StrEnum
 
-import zstandard
-
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.limits import CHUNK_BYTES
+
+_WINDOW_LOG = CHUNK_BYTES.bit_length() - 1
 
 
 class Compression(StrEnum):
@@ -36,7 +35,7 @@ class Zstd:
 
     def pack(self, data: memoryview) -> bytes | None:
         """`data` as a frame that contains its size, or None if compression does not make it smaller."""
-        packed = zstandard.ZstdCompressor(level=self.level, write_checksum=False).compress(data)
+        packed = zstd.compress(data, self.level)
         return packed if len(packed) < len(data) else None
 
 
@@ -44,12 +43,15 @@ def unpack(data: memoryview) -> memoryview:
     """The data that `Zstd.pack` has compressed. Raises CompressionError for invalid data, and before allocating memory
     for data that are larger than a chunk."""
     try:
-        size = zstandard.frame_content_size(data)
-        if size < 0:
+        size = zstd.get_frame_info(data).decompressed_size
+        if size is None:
             raise CompressionError("its Zstandard frame has no content size, which model.proto requires")
         if size > CHUNK_BYTES:
             raise CompressionError(f"a compressed chunk of {size} bytes; at most {CHUNK_BYTES} are allowed")
-        unpacker = zstandard.ZstdDecompressor(max_window_size=CHUNK_BYTES)
-        return memoryview(unpacker.decompress(data, allow_extra_data=False))
-    except zstandard.ZstdError as error:
+        unpacker = zstd.ZstdDecompressor(options={zstd.DecompressionParameter.window_log_max: _WINDOW_LOG})
+        content = unpacker.decompress(data, max_length=size + 1)
+    except zstd.ZstdError as error:
         raise CompressionError(f"not a compressed chunk: {error}") from error
+    if not unpacker.eof or unpacker.unused_data:
+        raise CompressionError("not a compressed chunk: it is not exactly one Zstandard frame")
+    return memoryview(content)

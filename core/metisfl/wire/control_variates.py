@@ -11,8 +11,6 @@ With each control variate, a *stamp* is sent, so that both sides notice if one o
                                            to the one with stamp `number`, which is the base version + 1
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

@@ -4,8 +4,6 @@ An encrypted update or version is a sequence of bytes whose length follows from 
 transferred and stored as a model with one tensor of bytes. The metadata of its file says which model that stands for.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import astuple, dataclass, field

@@ -22,8 +22,6 @@ A transfer that is attached to another message is also copied into that message,
 its task.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator

@@ -14,8 +14,6 @@ this module, so they get the same bits.
 The rounding of updates is not carried over, because random batches average it out.
 """
 
-from __future__ import annotations
-
 import xxhash
 
 from metisfl.arithmetic import ceil_div

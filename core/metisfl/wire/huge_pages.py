@@ -4,8 +4,6 @@ Models are read sequentially, several at a time. Pages of 4 KiB are too small fo
 processor has started to prefetch, and each needs a lookup.
 """
 
-from __future__ import annotations
-
 import mmap
 import sys
 from contextlib import suppress

@@ -11,8 +11,6 @@ of names, such as `classes`, is missing there, the first training learner that d
 only checked for the kinds that both it and the federation have.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence, Set

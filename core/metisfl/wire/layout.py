@@ -6,8 +6,6 @@ a segment have no gaps. Kernels and the wire protocol only use segments, so the 
 matter, and no part is limited to 2 GiB.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

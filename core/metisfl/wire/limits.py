@@ -1,7 +1,5 @@
 """Limits on messages from peers, and the sizes of chunks."""
 
-from __future__ import annotations
-
 PROTOCOL_VERSION = 1
 """The version of the wire protocol. Peers require an equal one, so a new feature gets a capability instead."""
 

@@ -6,8 +6,6 @@ It contains the values of all tensors in the order of the model's segments. They
 If the roster has shifts, the vector is packed (`metisfl.secure_aggregation.packing`), and its length depends on them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

@@ -5,8 +5,6 @@ A learner evaluates a version as usual, but sends only the names of its metrics.
 it. Otherwise, the accuracy of five sites and the confusion matrix of four would give the accuracy of the fifth.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Mapping, Sequence

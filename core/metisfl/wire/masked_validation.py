@@ -1,7 +1,5 @@
 """The sums of a validation (`metisfl.metrics.validation`) as the integers of a masked sum. Pure."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Sequence

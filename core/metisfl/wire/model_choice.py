@@ -1,7 +1,5 @@
 """Names the models of a run, and decides which of them a user gets. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """The metadata of published model files, and a reader that keeps it."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

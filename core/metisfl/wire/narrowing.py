@@ -5,8 +5,6 @@ All functions work in tiles, so that no temporary array is as large as a model (
 are flat and have a floating-point dtype. `metisfl.wire.codecs` describes each form and its accuracy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any

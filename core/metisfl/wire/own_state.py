@@ -1,7 +1,5 @@
 """The state that a user's rule or learner keeps between rounds: a dictionary of numbers and arrays."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Tracks the chunks of a transfer as they arrive."""
 
-from __future__ import annotations
-
 import xxhash
 
 from metisfl.proto.v1 import model_pb2

@@ -4,8 +4,6 @@ An older peer is refused before the first round, and told which release to insta
 peer could do. A feature that is newer than `OLDEST_PEER` gets a capability: see `capabilities`.
 """
 
-from __future__ import annotations
-
 from packaging.version import InvalidVersion, Version
 
 OLDEST_PEER = "0.10.0"

@@ -1,7 +1,5 @@
 """Memory for transfers. New pages cost more CPU time than filling them, because the kernel has to clear them."""
 
-from __future__ import annotations
-
 import math
 import weakref
 from collections.abc import Callable

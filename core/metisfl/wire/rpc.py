@@ -25,8 +25,6 @@ A received chunk is copied into its slot on purpose: slots are contiguous and ar
 scattered over the heap until they are folded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any

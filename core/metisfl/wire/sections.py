@@ -6,8 +6,6 @@ single slot can store any upload. The model is always the first section.
 Each section has its own layout and encoding. With rule Scaffold, a section `control` follows the model.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property

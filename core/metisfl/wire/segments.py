@@ -1,7 +1,5 @@
 """The encoded form of a layout's segment, and views of its bytes."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

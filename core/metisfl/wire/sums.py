@@ -4,8 +4,6 @@ A count takes one word. A wide number takes PIECES words of 20 bits, the last on
 learners add up without a carry. All sums stay below 2³⁰ in magnitude, so a mask that is left over is noticed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from operator import lshift
 

@@ -5,8 +5,6 @@ tensors' bytes without gaps (github.com/huggingface/safetensors, "Format"). The 
 produce the same file, so its checksum shows whether two sides have the same tensors.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass

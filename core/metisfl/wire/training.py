@@ -6,8 +6,6 @@ declare it here, in those types and in `federation.terms.training_of`; tests/uni
 is missing.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from typing import Any, Self
 

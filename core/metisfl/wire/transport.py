@@ -1,7 +1,5 @@
 """The codec and compression that learner and controller agree on in Join."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from metisfl.proto.v1 import controller_pb2 as pb

@@ -6,8 +6,6 @@ which are additional names of a tensor and are not sent. *Personal* tensors stay
 neither. The published model consists of the layout's tensors and the unsent ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 

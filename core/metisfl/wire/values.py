@@ -1,7 +1,5 @@
 """The values that a rule and its learners exchange: arrays, numbers and texts, by name."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

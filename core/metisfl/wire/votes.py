@@ -5,8 +5,6 @@ then compares the new version with the best one so far, on its own held-out exam
 margin, so even a single site's vote only shows which of two versions it prefers.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping, Sequence

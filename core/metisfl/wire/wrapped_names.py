@@ -4,8 +4,6 @@ Learners leave these parts out of their names. Earlier releases did not, so the 
 have names such as "_orig_mod.fc.weight". The buffers of both are interchangeable.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A connection to the cluster of a kubeconfig context or of this pod."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator, Mapping

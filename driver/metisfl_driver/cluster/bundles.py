@@ -1,7 +1,5 @@
 """Creates a site's bundle from the objects in a cluster."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from metisfl.federation.names import bootstrap_secret, controller_name

@@ -1,7 +1,5 @@
 """Requests to a federation's controller through a forwarded port, or else through the API server's proxy."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Iterator, Mapping

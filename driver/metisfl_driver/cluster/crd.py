@@ -1,7 +1,5 @@
 """The CustomResourceDefinition of `Federation`, generated from the pydantic models that validate it elsewhere."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

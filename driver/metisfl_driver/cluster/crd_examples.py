@@ -3,8 +3,6 @@
 Each is one line of YAML. A test checks that a Federation with the example is valid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 EXAMPLES: Mapping[str, str] = {

@@ -1,7 +1,5 @@
 """Explains why a federation does not run, from what the API server and the controller report. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

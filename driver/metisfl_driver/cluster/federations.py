@@ -1,7 +1,5 @@
 """Federation objects and their pods and events, as the API server reports them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime

@@ -4,8 +4,6 @@ A server-side apply only removes the fields that no other manager owns. If kubec
 group that is missing from a submitted file would therefore continue to train.
 """
 
-from __future__ import annotations
-
 import copy
 
 from metisfl_driver.cluster.access import FIELD_MANAGER, Json

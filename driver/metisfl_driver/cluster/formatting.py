@@ -1,7 +1,5 @@
 """Formats Federation objects as text and tables. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -7,8 +7,6 @@ The Kubernetes client's `PortForward` is not used: its thread buffers whatever a
 message, so the time of a download grows with the square of its size.
 """
 
-from __future__ import annotations
-
 import http.client
 import io
 from collections.abc import Mapping

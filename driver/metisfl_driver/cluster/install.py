@@ -1,7 +1,5 @@
 """Manifests that install the operator like the chart does with its default values. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from importlib.resources import files
 from typing import Any

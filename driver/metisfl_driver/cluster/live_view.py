@@ -1,8 +1,6 @@
 """The events for the web page of a federation in a cluster: those of its controller, or the reason why there is
 none."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Reads the logs of controllers and learners."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

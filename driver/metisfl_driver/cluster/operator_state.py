@@ -3,8 +3,6 @@
 `deployments` is None where the user may not list them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 

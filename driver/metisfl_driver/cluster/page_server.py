@@ -1,7 +1,5 @@
 """Serves the web page of a federation in a cluster on this machine, with the permissions of the user."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

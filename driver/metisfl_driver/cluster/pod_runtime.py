@@ -1,7 +1,5 @@
 """Finds the image, the user, the pull secrets and the resources with which a command's pod can start in a namespace."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Creates a volume claim from an archive, by putting its members on the volume."""
 
-from __future__ import annotations
-
 import tarfile
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tables of each learner's own data, and of how one model version performs on it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from metisfl.api import EvaluationDocument, FederationDocument

@@ -1,7 +1,5 @@
 """Temporary pods that write to a volume claim, for `metisfl restore` and `metisfl data put`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Starts the controller of a federation again after `ttlSecondsAfterFinished` has removed it."""
 
-from __future__ import annotations
-
 import sys
 import time
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Follows a federation until it ends, on any display of `metisfl.display`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

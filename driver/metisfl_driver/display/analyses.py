@@ -1,7 +1,5 @@
 """The results of analyses for a terminal. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from metisfl.api.analyses import AnalysisResult

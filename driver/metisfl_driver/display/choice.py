@@ -1,7 +1,5 @@
 """Chooses a display that suits the output."""
 
-from __future__ import annotations
-
 from rich.console import Console
 
 from metisfl_driver.display.interface import Display

@@ -1,7 +1,5 @@
 """Aligns the cells of a table for a terminal."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Container, Sequence
 from itertools import zip_longest

@@ -1,7 +1,5 @@
 """Progress on a terminal, redrawn in place."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Progress below a cell of a Jupyter notebook, redrawn in place. It shows the same as a terminal, as HTML."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

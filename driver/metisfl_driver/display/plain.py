@@ -1,7 +1,5 @@
 """Progress as lines of text, for pipes and log files."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, timedelta
 

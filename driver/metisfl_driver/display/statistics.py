@@ -1,7 +1,5 @@
 """A table's statistics for a terminal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import numpy as np

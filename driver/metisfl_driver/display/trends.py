@@ -1,7 +1,5 @@
 """Metrics over rounds as sparklines. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field

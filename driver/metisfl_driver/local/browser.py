@@ -1,7 +1,5 @@
 """Opens the web page for `--open`."""
 
-from __future__ import annotations
-
 import os
 import sys
 import webbrowser

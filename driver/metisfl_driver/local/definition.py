@@ -1,7 +1,5 @@
 """A Federation file, ready to run on this machine. Used by `metisfl run` and `metisfl.run`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Gives a frozen study to the processes of this machine. `frozen_imports` is their side."""
 
-from __future__ import annotations
-
 import json
 import marshal
 import shutil

@@ -1,8 +1,6 @@
 """Determines which processes a federation needs on this machine, and their settings. Pure, except that it looks up
 names of the user's files."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping, Sequence

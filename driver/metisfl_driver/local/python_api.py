@@ -1,7 +1,5 @@
 """`metisfl.run`: the command `metisfl run` as a function, for scripts and notebooks."""
 
-from __future__ import annotations
-
 import json
 import os
 import sqlite3

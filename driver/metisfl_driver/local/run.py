@@ -1,7 +1,5 @@
 """Runs one federation on this machine: from an empty folder to the report."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import time

@@ -1,7 +1,5 @@
 """Starts the controller and the learners of a run, and follows the federation until it ends."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import shlex

@@ -1,7 +1,5 @@
 """`metisfl join --aggregate`: an aggregator at a site, with its controller and learners, on one machine."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -9,8 +9,6 @@ process, and calls `load_model` itself. `python_api` and `loaded` are guests in 
 process, which `process` controls and `child` implements.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 type Notify = Callable[[str], None]

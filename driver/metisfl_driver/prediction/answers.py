@@ -1,7 +1,5 @@
 """What `predict` and `evaluate` make of a model's batches, in whichever process the model runs."""
 
-from __future__ import annotations
-
 import math
 import os
 import time

@@ -1,7 +1,5 @@
 """The child process that runs a model's code for a program. It ends when it is terminated, or the program is gone."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Makes the code that has made a model importable, and warns if only other code is at hand."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import sys

@@ -4,8 +4,6 @@ The child process can read the model and the data, but has no network, and write
 scores are made outside of it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ holds for any distribution: by Chebyshev's inequality, at most 4 % of the traini
 Neither rule finds a unit that moves all values towards zero, so a third compares their size with the mean.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterator, Mapping

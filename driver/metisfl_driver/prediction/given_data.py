@@ -1,7 +1,5 @@
 """Turns a caller's data into objects that mean the same in another process and in another working folder."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Collection, Mapping, Sequence

@@ -5,8 +5,6 @@ the mean and the deviation from a black and a white image. A recipe is only stat
 as `read` for each kind of image that it mentions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass

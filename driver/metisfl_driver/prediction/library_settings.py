@@ -3,8 +3,6 @@
 The program is only asked about libraries that it has imported, and the child never imports PyTorch for their sake.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import sys

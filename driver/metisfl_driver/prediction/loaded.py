@@ -1,7 +1,5 @@
 """`metisfl.load`."""
 
-from __future__ import annotations
-
 import logging
 import mmap
 import os

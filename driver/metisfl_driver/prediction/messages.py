@@ -5,8 +5,6 @@ request with any number of messages, of which the last is "end" or "error". Both
 the program inherits neither a half-written message nor the lock of a buffer.
 """
 
-from __future__ import annotations
-
 import base64
 import copyreg
 import io

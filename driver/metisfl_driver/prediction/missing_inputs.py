@@ -3,8 +3,6 @@
 A model has not learnt what such a value means, and predicts as if it were the column's mean.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 

@@ -1,7 +1,5 @@
 """Turns a stored result into a model that predicts batch by batch: a learner's predictor, or boosted trees."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

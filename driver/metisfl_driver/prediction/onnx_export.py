@@ -1,7 +1,5 @@
 """Writes a PyTorch predictor as an ONNX file, after comparing ONNX Runtime's answers with those of `predict`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 PyTorch has no tensors of text, so its exporter cannot write these parts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Writes predictions: as a CSV file, as lines for people, or as columns in memory."""
 
-from __future__ import annotations
-
 import codecs
 import shutil
 from collections import defaultdict

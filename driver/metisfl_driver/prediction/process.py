@@ -1,7 +1,5 @@
 """Starts and controls the child process that runs a model's code, so that the calling program stays as it is."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

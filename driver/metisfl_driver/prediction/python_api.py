@@ -1,7 +1,5 @@
 """`metisfl.predict`, `metisfl.evaluate` and `metisfl.open_model`."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

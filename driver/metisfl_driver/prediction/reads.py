@@ -3,8 +3,6 @@
 Python's audit events show each file that is opened, also by a library such as NumPy, unless compiled code opens it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """Scores predictions against the true answers, beside a model that ignores its inputs. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Finds the result of a run, and the code that made it, in a run's folder, in an archive, or beside a model's file."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 import tarfile

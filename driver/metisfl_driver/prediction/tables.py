@@ -1,7 +1,5 @@
 """Reads new rows piece by piece, with the columns, the expressions and the reading options of the training."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Collects a model's answers to labelled examples, and validates them for `evaluate`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple

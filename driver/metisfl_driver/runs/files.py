@@ -1,7 +1,5 @@
 """A run in a file: an archive of `metisfl export`, or the results of its analyses."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from codecs import BOM_UTF8

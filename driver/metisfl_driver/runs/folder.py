@@ -1,7 +1,5 @@
 """A run in a folder: its controller while it runs, and its stored state and files at any time."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """The state of a run in a folder, as `metisfl status` shows it. Pure."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from metisfl.api import FederationDocument

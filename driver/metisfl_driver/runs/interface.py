@@ -1,7 +1,5 @@
 """What can be asked of a run, wherever it lies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path

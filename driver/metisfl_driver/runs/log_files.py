@@ -1,7 +1,5 @@
 """Reads the logs in the folder of a run."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections import deque

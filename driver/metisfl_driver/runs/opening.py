@@ -9,8 +9,6 @@
 Each kind of run is imported when it is needed, so that commands start quickly.
 """
 
-from __future__ import annotations
-
 import re
 import tarfile
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A run whose controller's state is on this machine, in a folder or in an archive."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Refuses an edit that adds learners to which the operator could give no data."""
 
-from __future__ import annotations
-
 from metisfl.federation.names import PLAN_ANNOTATION
 from metisfl.federation.partitions import PlanError, without_partitions
 from metisfl.spec import SpecError, parse_federation

@@ -1,7 +1,5 @@
 """Describes what a submission has done to an existing Federation. Pure."""
 
-from __future__ import annotations
-
 import re
 
 from metisfl.spec import FederationSpec, SpecError, parse_federation

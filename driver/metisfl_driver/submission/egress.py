@@ -1,7 +1,5 @@
 """Finds out whether learners' pods could reach a package index. No policy is ever changed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ Python files are sent, and those of `learner.files`. `--include` can also send d
 sent only if it gives their exact paths. The key of an encrypted model is never sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

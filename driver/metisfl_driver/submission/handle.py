@@ -1,7 +1,5 @@
 """What `metisfl.submit` returns."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import warnings

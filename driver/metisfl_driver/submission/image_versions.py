@@ -6,8 +6,6 @@ the image's version of a package if the one here does not work with the image's 
 happens against a requirement.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple, Self

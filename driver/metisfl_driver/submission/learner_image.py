@@ -1,7 +1,5 @@
 """What the default learner image has. A test compares the constants with Dockerfile.learner and constraints.txt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from importlib.metadata import distribution
 from importlib.resources import files

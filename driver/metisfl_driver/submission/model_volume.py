@@ -1,7 +1,5 @@
 """Describes the volume with a project's initial model, which is too large for a ConfigMap. `sending` fills it."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import shlex

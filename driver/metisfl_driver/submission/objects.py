@@ -1,7 +1,5 @@
 """The Kubernetes objects for a project: its Federation, and immutable ConfigMaps with its files."""
 
-from __future__ import annotations
-
 import base64
 import io
 import zipfile

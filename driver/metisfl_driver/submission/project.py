@@ -1,7 +1,5 @@
 """A project: a Federation file, and the files next to it that learners need."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re

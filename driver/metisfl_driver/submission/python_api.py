@@ -1,7 +1,5 @@
 """`metisfl.submit`: the command `metisfl submit` as a function, for scripts and notebooks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 `image_versions` has the exceptions.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Reads a requirements.txt as pip does, and refuses what pods could not install."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Prepares a project for a cluster, and creates its objects there."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Which builds of PyTorch and its packages pods get. On Linux, those on PyPI are for CUDA, and take gigabytes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """The gradients of DP-SGD for a model of NumPy arrays, from a function that returns the gradient of some rows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from types import MappingProxyType
 

@@ -4,8 +4,6 @@ Lightning also validates during local training, before the sites' models are ave
 accuracy then keeps reporting the local model's value for all later versions of the global model.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from itertools import accumulate, permutations

@@ -1,7 +1,5 @@
 """Guesses from names and values which arrays of a model are buffers, that is, not trained by an optimiser."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from typing import Any

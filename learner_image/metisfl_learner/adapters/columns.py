@@ -1,7 +1,5 @@
 """The names of columns, for adapters that take data frames and use their columns by position."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

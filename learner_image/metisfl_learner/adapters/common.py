@@ -1,7 +1,5 @@
 """What the training loops of all adapters share: the order of batches, and means over them."""
 
-from __future__ import annotations
-
 import math
 import re
 import sys

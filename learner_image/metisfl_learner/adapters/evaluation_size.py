@@ -4,8 +4,6 @@ A batch of the training's size is known to fit into memory. Larger batches are f
 inputs and activations are small.
 """
 
-from __future__ import annotations
-
 from metisfl_learner.adapters.common import EVALUATION_BATCH
 
 _BYTES_ABOVE_TRAINING = 2**21

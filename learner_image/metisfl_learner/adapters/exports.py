@@ -1,7 +1,5 @@
 """What the exports of all adapters share: the comparison of the loaded model's outputs with the trained model's."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl_learner.learner import Array

@@ -3,8 +3,6 @@
 It imports no framework.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping

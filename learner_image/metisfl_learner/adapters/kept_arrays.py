@@ -1,7 +1,5 @@
 """Arrays that a learner keeps from one task to the next, such as an optimiser's state."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 

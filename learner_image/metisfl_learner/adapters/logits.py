@@ -1,7 +1,5 @@
 """Adds a model's outputs, as NumPy arrays, to the sums of pooled metrics."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl_learner.adapters.segmentation import add_segmentation_scores

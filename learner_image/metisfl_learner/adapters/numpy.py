@@ -1,7 +1,5 @@
 """This module implements mini-batch gradient descent in plain NumPy, for models whose gradient you can write down."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """Writes the model behind a predictor in the format of its framework, without a learner and its data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Turns the scores of a segmentation model into the label maps or masks of the pooled metric `dice`."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl_learner.learner import Array

@@ -1,7 +1,5 @@
 """The learner of a federation that only collects statistics or runs analyses, and so needs no code of its own."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NoReturn
 
 from metisfl_learner.learner import Learner, LearnerContext, ParameterError, TrainingTask, Weights

@@ -1,7 +1,5 @@
 """Observes which tensors PyTorch's optimisers train. It does not import PyTorch for a learner without it."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence

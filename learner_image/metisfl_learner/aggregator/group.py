@@ -1,7 +1,5 @@
 """An aggregator's group: waits for its learners, has its controller run rounds, and fetches their models."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """How an aggregator reaches the controller of its group, and exchanges models with it."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A learner whose training is a round of its own controller, with a group of learners below it."""
 
-from __future__ import annotations
-
 import os
 import time
 import weakref

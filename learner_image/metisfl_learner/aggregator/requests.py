@@ -1,7 +1,5 @@
 """Turns the tasks of an aggregator's parent into requests for its group. Pure: the time is an argument."""
 
-from __future__ import annotations
-
 import numpy as np
 import xxhash
 

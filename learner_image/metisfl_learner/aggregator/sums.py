@@ -1,7 +1,5 @@
 """Passes the parent's questions for statistics and analyses to an aggregator's group, and returns its sums."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from metisfl.disclosure import sites

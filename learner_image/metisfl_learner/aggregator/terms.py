@@ -6,8 +6,6 @@ settings are those of the aggregator, which then uses the certificate that this 
 With a message as its argument, it reports instead that a learner of the group has refused these terms or a task.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

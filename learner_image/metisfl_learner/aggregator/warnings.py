@@ -1,7 +1,5 @@
 """Passes the warnings of an aggregator's group on to its parent."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from metisfl.api import WarningDocument

@@ -4,8 +4,6 @@ The advice is in the notes of an exception, so it ends the traceback in the lear
 message that the controller may get, because it quotes the site's code and describes its data.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import traceback
@@ -16,6 +14,7 @@ from typing import Any
 
 from metisfl.text import listed
 from metisfl.user_code.entrypoints import users_frames
+from metisfl.user_code.signatures import signature_of
 from metisfl_learner.learner import Learner
 
 _BATCH = "the batch: "
@@ -91,7 +90,7 @@ def _remedy(error: BaseException) -> str:
         # A missing attribute suggests that the base class's constructor was not called. But if the user's own line
         # reads an attribute other than `context`, a typing error is more likely.
         if error.name == "context" or not _is_raised_in_users_code(error):
-            parameters = inspect.signature(base).parameters.values()
+            parameters = signature_of(base).parameters.values()
             required = ", ".join(parameter.name for parameter in parameters if parameter.default is parameter.empty)
             return (
                 f"the constructor of {type(error.obj).__name__} must call that of {base.__name__}: "

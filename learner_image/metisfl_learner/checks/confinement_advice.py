@@ -1,7 +1,5 @@
 """Tells the site which setting allows what a confined learner was denied."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -5,8 +5,6 @@ removed if the code reads it later. Copying all of `context.parameters` counts a
 `spec.training` that has its default value causes no warning.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from difflib import get_close_matches

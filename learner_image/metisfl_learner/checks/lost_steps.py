@@ -5,8 +5,6 @@ then change, and large ones do not. Other causes of unchanged weights, such as u
 alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Says in the log what an adapter has decided, where that is right and needs no warning."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from metisfl import logs

@@ -1,7 +1,5 @@
 """What the comparisons of a predictor with its learner share."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 

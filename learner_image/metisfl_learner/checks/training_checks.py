@@ -1,7 +1,5 @@
 """Notices a training that did not do what its task asked for, whatever the cause."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import Any

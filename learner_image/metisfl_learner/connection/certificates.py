@@ -5,8 +5,6 @@ directory, which is replaced as a whole. The key of a pending enrolment is store
 response is lost, the same request can be repeated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

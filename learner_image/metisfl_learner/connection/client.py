@@ -5,8 +5,6 @@ a time limit. Its stream stays open for the next transfer. The Tasks stream exis
 keepalive detects a controller that is gone.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

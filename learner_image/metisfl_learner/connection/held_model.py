@@ -3,8 +3,6 @@
 The copy is called the *held* model: see `metisfl.wire.held`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

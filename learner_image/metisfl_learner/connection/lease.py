@@ -1,7 +1,5 @@
 """The lease that a learner gets when it joins, and that its calls need."""
 
-from __future__ import annotations
-
 import asyncio
 
 from metisfl.proto.v1 import controller_pb2 as pb

@@ -1,7 +1,5 @@
 """Downloads and uploads that continue after lost connections and leases."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

@@ -5,8 +5,6 @@ Here, an attempt is a stream that may last for hours, and when to give up depend
 silent.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import time

@@ -1,7 +1,5 @@
 """Downloads models and uploads results in verified chunks. Interrupted transfers are resumed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Chooses the device for a learner's framework, and records where it computes."""
 
-from __future__ import annotations
-
 import gc
 import math
 import os

@@ -5,8 +5,6 @@ as large a share of the signature as they have items in common, so a few new row
 part is an HMAC with a key that the controller does not have, so the controller learns nothing but that share.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import os

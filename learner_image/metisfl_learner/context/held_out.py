@@ -1,7 +1,5 @@
 """The persons and the subgroups of a learner's held-out examples, which the intervals of its metrics need."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 

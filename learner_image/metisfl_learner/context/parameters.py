@@ -1,7 +1,5 @@
 """A learner's parameters, which record whether its code has read them."""
 
-from __future__ import annotations
-
 import sys
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping

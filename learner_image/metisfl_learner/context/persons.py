@@ -1,7 +1,5 @@
 """Which rows belong to the same person, for differential privacy with unit Person. The ids never leave the site."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Passes the progress that a learner's code reports to its context on to the task that is running."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Protocol

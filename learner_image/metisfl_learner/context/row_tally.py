@@ -5,8 +5,6 @@ report as its examples if it had all of its data to itself. A count of the file'
 subtraction, how many rows were excluded. `TableAccess` adds the rows without a target where that is harmless.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

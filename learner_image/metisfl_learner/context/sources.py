@@ -1,7 +1,5 @@
 """Finds a learner's partition of the file or folder that it reads. See `LearnerContext.partition_of`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field

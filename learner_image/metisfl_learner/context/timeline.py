@@ -1,7 +1,5 @@
 """Tracks which round a learner is working on, so that its kept state can be rolled back if a round is repeated."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType

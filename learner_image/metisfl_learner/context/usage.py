@@ -1,7 +1,5 @@
 """Counts the rows that a training really uses, so that a site's policy need not rely on the task's settings."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import numpy as np

@@ -11,8 +11,6 @@ Parameters: `shares` (relative sizes, comma-separated, one for each hospital; eq
 default 0.001), `seed` (0).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import numpy as np

@@ -8,8 +8,6 @@ Parameters: `alpha` (default 0.5), `hidden` (units of the hidden layer, 64), `se
 much longer each batch takes, to play a slow machine.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, fields

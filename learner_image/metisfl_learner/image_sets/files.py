@@ -1,7 +1,5 @@
 """A data set of image files, with a bounded cache."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Remembers the hashes of image files, and which ones can be decoded, so that a restart need not read them again."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Finds images that look almost the same, such as the photographs of a burst or the frames of a video."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path

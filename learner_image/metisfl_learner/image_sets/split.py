@@ -1,7 +1,5 @@
 """Divides a folder of images into a learner's training set and held-out set."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

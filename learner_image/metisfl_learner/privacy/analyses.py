@@ -1,7 +1,5 @@
 """A site's rules for `spec.analyses` and for their questions (`metisfl_analyses.sums`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal

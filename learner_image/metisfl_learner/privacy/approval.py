@@ -3,8 +3,6 @@
 A Federation can be edited after its approval, and a controller can send anything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -6,8 +6,6 @@ the first of them therefore adds just its share, and each of the others adds the
 is damaged or cannot be written stops.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """The learner's part in CKKS: encrypts its weighted model, and decrypts the controller's sum."""
 
-from __future__ import annotations
-
 from metisfl.encryption.ckks.models import decrypt_model, encrypt_model
 from metisfl.encryption.keys import ModelKey
 from metisfl.host.extras import CKKS, lacking

@@ -1,7 +1,5 @@
 """The base class of the schemes that encrypt updates and model versions with the learners' shared model key."""
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from abc import abstractmethod

@@ -3,8 +3,6 @@
 A limit that the policy sets is left to `PolicyRules`. The functions named `check_…` raise PolicyError.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial

@@ -15,8 +15,6 @@ The gate shares a process with the learner's code. It protects against the contr
 code, but not against code that is written to get around it. Approval and confinement (`metisfl_site`) address that.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The protection that a learner's updates have had, recorded so that later terms cannot take it away."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path

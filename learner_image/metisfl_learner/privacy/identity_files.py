@@ -1,7 +1,5 @@
 """Reads identity keys from files in OpenSSH's formats, as `ssh-keygen -t ed25519` writes them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cryptography.exceptions import UnsupportedAlgorithm

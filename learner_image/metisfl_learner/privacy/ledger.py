@@ -1,7 +1,5 @@
 """Records in the site's ledger what a learner is asked for, and each message before it is sent."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -5,8 +5,6 @@ no longer be opened. The keys of the following sum may be exchanged earlier, but
 begins that session. Secrets are only kept in memory (`metisfl.secure_aggregation`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

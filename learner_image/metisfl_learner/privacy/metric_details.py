@@ -4,8 +4,6 @@ The site sends the value of each such metric on its own examples instead. It sto
 only the end of the run shows which one is the result, for which `metric_totals` adds them to a masked total.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import math

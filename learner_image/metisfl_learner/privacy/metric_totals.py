@@ -7,8 +7,6 @@ starts from a model which an earlier one has trained keeps to the earlier one's 
 Votes (`metisfl.wire.votes`) can have any set of sites, but the site helps to open only one for each version.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -7,8 +7,6 @@ The histograms of metrics are not masked, so each has all the noise that its sit
 been paid for.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ A round may only be repeated with the same contributors. A controller that was r
 them, so the sites tell it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Keeps a site's own metrics before its gate filters them, so that it learns what it has gained. They never leave."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from contextlib import suppress

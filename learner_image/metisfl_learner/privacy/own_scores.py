@@ -1,7 +1,5 @@
 """Keeps a site's own metrics of each version, so that it can vote on the best one (`metisfl.wire.votes`)."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Collection, Mapping

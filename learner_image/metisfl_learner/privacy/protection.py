@@ -1,7 +1,5 @@
 """The interface between the session and a scheme that hides updates or whole models from the controller."""
 
-from __future__ import annotations
-
 import hashlib
 from abc import ABC, abstractmethod
 

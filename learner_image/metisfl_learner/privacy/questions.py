@@ -1,7 +1,5 @@
 """A site's rules for the questions and answers behind the statistics of a table (`metisfl.tables.questions`)."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Sequence

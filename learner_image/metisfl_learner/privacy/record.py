@@ -1,7 +1,5 @@
 """Enforces the limits of a site's policy that hold for a data set, over all federations (`metisfl.sites.record`)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Enforces a site's policy file (`metisfl.sites.policy`), without I/O."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, MutableSequence, Sequence
 from contextlib import suppress

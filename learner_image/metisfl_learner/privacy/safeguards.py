@@ -1,7 +1,5 @@
 """A site's keys and earlier terms, which decide how its updates must be protected, with or without a policy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from copy import copy
 from dataclasses import replace

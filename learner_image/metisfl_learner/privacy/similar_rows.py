@@ -4,8 +4,6 @@ Subtracting the two results could reveal those persons' values. Each analysis is
 data set (docs/privacy/site-policy.md).
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -3,8 +3,6 @@
 The functions raise PolicyError. They depend only on the terms, so a refusal says nothing about the site's rows.
 """
 
-from __future__ import annotations
-
 from metisfl.sites.floors import STRONG_DELTA, STRONG_EPSILON, SiteLimits
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.studies import read_analyses

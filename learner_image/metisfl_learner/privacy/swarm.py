@@ -4,8 +4,6 @@ The controller says which updates to merge, and is not trusted with that. Each m
 this round, with the stated weight, and trained from the same model as this learner has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 Nothing of its own may give the site's exact events, because the total would then show those of a site that has few.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """Runs one learner process: loads the entrypoint, runs the session, and leaves the federation."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

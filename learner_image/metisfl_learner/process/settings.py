@@ -1,7 +1,5 @@
 """The settings of a learner process, read from the environment at startup."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reads the files with which a site restricts its learner."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from metisfl import logs

@@ -9,8 +9,6 @@ final model. If the federation keeps a best version, it also needs room for two 
 # and connects to the controller. The script calls the functions `rounds`, `federate` and `context`, which open no
 # network connection. The script and the learner communicate only through a shared folder (see the module `exchange`).
 
-from __future__ import annotations
-
 import atexit
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sized
 from typing import Any

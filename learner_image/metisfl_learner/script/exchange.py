@@ -18,8 +18,6 @@ JSON files are renamed into place after the tensors that they refer to. The next
 have replied, so files of tensors can be overwritten, which is faster than creating them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """Runs a trainer's hook early, so that its effect belongs to the round that a callback is about to end."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -4,8 +4,6 @@ When the learner ends, it cancels a Slurm job. That also works if a wrapper scri
 `ssh` or `setsid`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -3,8 +3,6 @@
 The files are pickles. The script has written them itself, in a folder of its own user.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import random

@@ -4,8 +4,6 @@ The script saves each state in a new folder. Only their names are checkpoints of
 cancelled, lost or repeated starts from the same state again, as it does for a class.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import shutil

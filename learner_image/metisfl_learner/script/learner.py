@@ -1,7 +1,5 @@
 """The learner that passes its tasks on to a script."""
 
-from __future__ import annotations
-
 import atexit
 import math
 import os

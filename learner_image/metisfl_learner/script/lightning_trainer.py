@@ -1,7 +1,5 @@
 """The callback that exchanges the model during one `fit()` of a Lightning trainer."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Sized
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The script's side of the exchange: it answers the learner's requests, and yields when it is asked to train."""
 
-from __future__ import annotations
-
 import atexit
 import math
 import os

@@ -1,7 +1,5 @@
 """The input names that a script declares, which are those that a learner class would declare."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any

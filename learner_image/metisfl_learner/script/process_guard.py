@@ -4,8 +4,6 @@ The learner holds the other end of that pipe, so this also works if the learner 
 written to FOLDER/status. Only the standard library is imported.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import re

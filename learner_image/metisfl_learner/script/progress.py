@@ -3,8 +3,6 @@
 The script only changes numbers in memory. A thread of rank 0 writes them to the exchange, so no step waits for a file.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import suppress

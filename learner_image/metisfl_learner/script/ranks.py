@@ -1,7 +1,5 @@
 """Combines the metrics of a script's ranks into those of its site."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

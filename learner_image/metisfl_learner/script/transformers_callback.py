@@ -1,7 +1,5 @@
 """The callback that exchanges the model during one `train()` of a Trainer of Transformers or TRL."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sized
 from pathlib import Path

@@ -4,8 +4,6 @@ A learner changes its activity four or five times in a round. With a small model
 half of all messages that the controller handles. Each heartbeat has its age, so the controller's timeline stays right.
 """
 
-from __future__ import annotations
-
 from metisfl.proto.v1 import controller_pb2 as pb
 
 DELAY_SECONDS = 1.0

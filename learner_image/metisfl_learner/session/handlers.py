@@ -1,7 +1,5 @@
 """One handler for each kind of task: downloads what the task needs, and runs its steps (`tasks.steps`)."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -6,8 +6,6 @@ waiting for it does no harm. It can continue for as long as it had already taken
 `patience_seconds`. Unless the user has set that limit, the durations of earlier calls show what is only slow.
 """
 
-from __future__ import annotations
-
 import asyncio
 import faulthandler
 import math

@@ -1,8 +1,6 @@
 """A learner's session with its controller: joins, opens the Tasks stream, executes tasks, and reconnects after
 interruptions."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

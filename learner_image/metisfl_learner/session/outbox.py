@@ -1,7 +1,5 @@
 """The queue of messages for the controller's Tasks stream."""
 
-from __future__ import annotations
-
 import asyncio
 
 from metisfl.proto.v1 import controller_pb2 as pb

@@ -12,8 +12,6 @@ in which its training failed. Versions are evaluated after the training, with th
 checkpoint. No training begins after round `termination.maxRounds`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Logs the progress of long work for the people at a site, who cannot see the controller's status."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.logs import ContextLogger

@@ -1,7 +1,5 @@
 """Downloads the final model after STOP, checks and decrypts it, and stores it at the site."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import shutil

@@ -1,7 +1,5 @@
 """A learner's Sums call: answers the questions for the statistics or the analyses, until these are known."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial

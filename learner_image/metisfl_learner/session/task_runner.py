@@ -5,8 +5,6 @@ retried until it succeeds, the controller discards the task, or the session give
 controller is back, it decides which results it still needs from the information in Ready, and requests those.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@ The learner works on one task at a time, and a new task replaces the current one
 are known to be committed, because a restarted controller may request them again. So no training is lost.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 from metisfl.proto.v1 import controller_pb2 as pb

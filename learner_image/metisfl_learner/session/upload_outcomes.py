@@ -1,7 +1,5 @@
 """Passes the results of uploads to the encoder, which updates its state."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Stores an array between tasks: in memory, or in a file that survives a restart."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress

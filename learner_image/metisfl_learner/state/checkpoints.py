@@ -12,8 +12,6 @@ baseline (a model for comparison, trained on the site's data alone) from its old
 state, and warns with `LearnerStateAhead`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Stores `context.state`, the state of the user's own code, like that of the adapters."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl.wire.own_state import check_state, decode_into, encode_state

@@ -1,7 +1,5 @@
 """Seeds the global generators of random numbers. Noise and samples for privacy never come from these."""
 
-from __future__ import annotations
-
 import random
 import secrets
 import sys

@@ -5,8 +5,6 @@ is not known how to do that is refused. Modules, and what can be imported from t
 are left as they are.
 """
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import logging

@@ -5,8 +5,6 @@ rows for prediction.
 # `metisfl_reader` reads the file, `split` divides its rows, and `table` builds the model's inputs. They need the
 # optional dependencies of the pip extra `tables`, so they are imported on first use.
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from metisfl.host.extras import TABLES, lacking

@@ -1,7 +1,5 @@
 """What `LearnerContext.table` does. This module imports neither pandas nor pydantic, so other learners start faster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field, replace
 from functools import partial

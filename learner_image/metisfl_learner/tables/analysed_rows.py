@@ -1,7 +1,5 @@
 """Computes a site's answers to the federation's analyses from the rows of its table."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """How a learner's constructor tells the session that the federation's statistics are needed first."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 

@@ -4,8 +4,6 @@ The aggregator adds up their examples and statistics, and the site's ε is that 
 are right only if no row is at two learners. Like `access`, this module imports neither pandas nor pydantic.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Set
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ A row with a corrected cell is a new row, and can be on the other side. So the l
 its state directory, and compares them at the next start.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from functools import partial

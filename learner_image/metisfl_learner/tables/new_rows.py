@@ -1,7 +1,5 @@
 """Rows for which a trained model makes predictions."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reports the fault UnitsDiffer and the warning ValuesDiffer, for training and for analyses."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path

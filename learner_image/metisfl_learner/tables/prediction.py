@@ -1,7 +1,5 @@
 """Prepares new rows for a trained model exactly as its learners prepared theirs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Counts the rare values of a category as its value `other`, so that a declaration cannot ask for one name. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Computes a site's part of the federation's table statistics from its training rows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial

@@ -4,8 +4,6 @@ Each row has a place from 0 to 1, which follows from its digest alone. Rows whos
 With `table.time`, the date decides instead, or together with the places of persons.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Which share of a table a learner holds out. Like `access`, this module imports neither pandas nor pydantic."""
 
-from __future__ import annotations
-
 import operator
 import os
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A site's table as a model needs it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import cached_property
 from typing import Any, NamedTuple

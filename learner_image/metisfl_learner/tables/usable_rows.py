@@ -1,8 +1,6 @@
 """Counts the rows of a table that can be trained on or held out. Like `access`, this module imports neither pandas nor
 pydantic until a table is read."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np

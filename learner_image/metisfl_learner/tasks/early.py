@@ -14,8 +14,6 @@ The update of an early training is uploaded once its task has arrived. After a r
 starts from the version in the task instead. In the ledger, the ID of an early training ends in `/next`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 import numpy as np

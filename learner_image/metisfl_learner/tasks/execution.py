@@ -1,7 +1,5 @@
 """Creates a learner, calls its code, and checks the results. `steps` adds the site's gate to these calls."""
 
-from __future__ import annotations
-
 import math
 import sys
 import time

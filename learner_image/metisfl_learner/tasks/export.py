@@ -1,7 +1,5 @@
 """Lets a learner write a trained model in the format of its framework."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from metisfl.text import shortened

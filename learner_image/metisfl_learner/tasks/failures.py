@@ -1,7 +1,5 @@
 """Decides what to report, and whether the learner continues, when its code fails in a task."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.exits import ConfidentialError

@@ -1,7 +1,5 @@
 """Learners that join no controller, in simulations and in commands such as `metisfl check`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path

@@ -1,8 +1,6 @@
 """A model that is trained on this learner's data only, to compare it with the federation's model
 (`spec.evaluation.localBaseline`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Writes a site's complete model: the final model, and the personal tensors that only this site has."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -4,8 +4,6 @@
 needs trained weights: a model whose last layer begins at zero gives the same outputs for any inputs.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Makes sure that the result of a training with differential privacy contains nothing that the noise does not cover."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl.metrics.pooled import scaled_sums

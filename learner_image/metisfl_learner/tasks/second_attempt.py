@@ -4,8 +4,6 @@ The learner does this within its task. Nothing of the first attempt has left the
 keeps the task's masks, and does not count against the limits of a policy.
 """
 
-from __future__ import annotations
-
 import gc
 import traceback
 from collections.abc import Callable

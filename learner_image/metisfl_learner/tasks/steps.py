@@ -13,8 +13,6 @@ The steps block, and the user's code may run for hours. So the session calls the
 sending heartbeats. A thread cannot be killed, so a task ends early only when its code next reports to `Progress`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """Sends a learner's warnings with the messages of a Tasks or Sums stream."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, replace
 
 from metisfl.proto.v1 import controller_pb2 as pb

@@ -18,8 +18,6 @@ If a PyTorch scheduler or a Keras callback lowers the learning rate, the correct
 `ReduceLROnPlateau` in PyTorch, or a schedule inside an Optax or Keras optimiser, it adapts only in the next round.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,8 +1,6 @@
 """Encodes trained models for uploads: the whole model, or the changes made by training, with the codec of the
 federation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache

@@ -7,8 +7,6 @@ after the controller has accepted the upload. If it is lost, training needs some
 So errors are logged and otherwise ignored.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

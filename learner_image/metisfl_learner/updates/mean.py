@@ -1,7 +1,5 @@
 """The weighted mean of whole models, as the controller's FedAvg computes it."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from metisfl.encryption.rounding import rounded

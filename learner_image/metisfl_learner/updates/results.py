@@ -1,7 +1,5 @@
 """What a task receives, and what it produces."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

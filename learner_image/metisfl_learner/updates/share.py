@@ -1,7 +1,5 @@
 """A learner's part of a step with shared noise (`metisfl.shared_noise`)."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass

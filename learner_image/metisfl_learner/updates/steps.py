@@ -1,7 +1,5 @@
 """The steps that turn a trained model into an update. They run once for each result, however often it is uploaded."""
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, replace

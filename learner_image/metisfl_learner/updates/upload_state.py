@@ -1,7 +1,5 @@
 """State of a learner that changes after each upload that the controller has accepted."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

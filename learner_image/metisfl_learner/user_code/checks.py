@@ -1,7 +1,5 @@
 """Checks the values that the learner's code returns before they are sent."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ They are sent as one safetensors file. Each learner has its own copy, and compar
 Only learners with other values download the file, and keep it in the state directory if there is one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import tempfile
 from collections.abc import Mapping

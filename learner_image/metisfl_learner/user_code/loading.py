@@ -1,7 +1,5 @@
 """Creates a learner from an entrypoint, `module:Class`, with a specific message for each possible error."""
 
-from __future__ import annotations
-
 import multiprocessing
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Reading options can be arguments of `context.table`. The constructor therefore r
 interrupts it as it does when statistics are missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from os import PathLike
 from typing import Any, NoReturn

@@ -1,7 +1,5 @@
 """The thread in which the learner's code runs, so that it does not delay heartbeats."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import sys

@@ -1,7 +1,5 @@
 """Warns if the state that a learner keeps between rounds has been lost, or will be lost with its pod."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path

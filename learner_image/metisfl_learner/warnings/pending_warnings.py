@@ -1,7 +1,5 @@
 """The warnings of a learner, until its session sends them to the controller."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Finds the API version that a server supports, for kinds that moved between versions."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

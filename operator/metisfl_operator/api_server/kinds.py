@@ -3,8 +3,6 @@
 The API versions are listed here, because discovery takes time at startup and needs a cache that can become outdated.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.spec import API_GROUP, API_VERSION, KIND, PLURAL

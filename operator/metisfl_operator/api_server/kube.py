@@ -1,7 +1,5 @@
 """The calls to the API server that reconciling needs, each with a time limit."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

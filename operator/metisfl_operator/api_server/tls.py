@@ -1,7 +1,5 @@
 """How kopf and the Kubernetes client verify the API server."""
 
-from __future__ import annotations
-
 import ssl
 
 import kopf

@@ -3,8 +3,6 @@
 A leader that cannot renew the Lease does not exit, so it continues as soon as an outage of the API server has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

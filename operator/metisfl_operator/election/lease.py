@@ -4,8 +4,6 @@ kopf's peering needs CustomResourceDefinitions of its own, and lets a new replic
 The election of the Kubernetes client sends requests without a time limit, so a leader that is cut off keeps leading.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field

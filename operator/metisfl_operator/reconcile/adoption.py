@@ -1,7 +1,5 @@
 """Continues from an existing volume: `spec.controller.storage.existingClaim`."""
 
-from __future__ import annotations
-
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import KIND
 from metisfl_operator import names

@@ -1,7 +1,5 @@
 """Tells controllers which pods exist, and how they are. Each pod may enrol once for its learner's certificate."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

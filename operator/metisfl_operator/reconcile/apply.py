@@ -1,7 +1,5 @@
 """Applies objects that differ from the desired state, and deletes those that are no longer needed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

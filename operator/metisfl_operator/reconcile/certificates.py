@@ -1,8 +1,6 @@
 """Determines the Secrets that a federation should have: existing ones are kept, missing ones created, and expiring ones
 renewed."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass

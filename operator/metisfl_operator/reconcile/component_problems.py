@@ -1,7 +1,5 @@
 """Problems of the pods and workloads of one component."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from metisfl.api import LearnerDocument

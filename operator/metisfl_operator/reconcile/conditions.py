@@ -1,7 +1,5 @@
 """Computes the conditions of a Federation from what was observed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 

@@ -4,8 +4,6 @@ The spec is its user's, so the decision is kept in the controller's ConfigMap. T
 for the case that the ConfigMap is deleted.
 """
 
-from __future__ import annotations
-
 from metisfl.federation.default_masks import for_existing_study, for_new_study
 from metisfl.spec import Federation
 from metisfl_operator.reconcile.situation import Situation

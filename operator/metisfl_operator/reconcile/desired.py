@@ -1,7 +1,5 @@
 """Computes the desired objects for a valid spec with the builders in `resources`. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from metisfl.federation.locations import data_mounts

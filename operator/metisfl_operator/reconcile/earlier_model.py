@@ -1,7 +1,5 @@
 """Requests the controller of the federation in `spec.initialModel.federation`, and waits for it if there is none."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from metisfl.federation.controller_requests import new_request

@@ -11,8 +11,6 @@ While a pod of another edition exists, the operator scales all StatefulSets to z
 because old and new learners could then train in the same round.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import datetime

@@ -1,7 +1,5 @@
 """How a run has ended, according to its controller or to its last status. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

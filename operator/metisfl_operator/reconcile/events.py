@@ -1,7 +1,5 @@
 """Determines which changes of conditions create an Event, and counts repeated Events."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -1,8 +1,6 @@
 """Reports pods that nodes have evicted or rejected. Their StatefulSets replace them at once, so only events tell of it.
 Pure."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from datetime import datetime, timedelta

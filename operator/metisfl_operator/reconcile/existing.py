@@ -1,7 +1,5 @@
 """Adapts desired objects to existing ones, where Kubernetes does not allow changes. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from metisfl.variables import ControllerVariable

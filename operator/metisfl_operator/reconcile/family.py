@@ -1,8 +1,6 @@
 """Connects a federation with the federations behind its aggregators: groups follow their parent, and the parent reports
 their problems. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from metisfl.api import FederationState

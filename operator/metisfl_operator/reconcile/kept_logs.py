@@ -4,8 +4,6 @@ Logs can quote data, so they are stored in a Secret: Kubernetes' built-in roles 
 of pods. Learners at external sites have no pods here, and their logs are never read.
 """
 
-from __future__ import annotations
-
 import base64
 import logging
 import time

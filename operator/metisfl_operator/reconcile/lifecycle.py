@@ -1,7 +1,5 @@
 """Determines which pods a federation should have."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from enum import Enum
 

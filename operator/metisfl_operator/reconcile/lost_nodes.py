@@ -7,8 +7,6 @@ by force skips that, so the old process may still run, and return. That is harml
 - TLS is on. When the new pod enrols, the controller revokes the old one's certificate.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from datetime import timedelta

@@ -5,8 +5,6 @@ The loss is recorded in the condition ControllerAvailable. It holds until `spec.
 `metisfl retry` and `metisfl restore` do. The federation then continues with whatever its claim holds.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from uuid import uuid4
 

@@ -1,7 +1,5 @@
 """Checks that the Secret with the model key exists, which only the pods of learners and evaluators mount."""
 
-from __future__ import annotations
-
 from metisfl.federation.names import MODEL_KEY_ENTRY, create_key_secret_command, mounted_key_secret
 from metisfl.spec import Federation
 from metisfl_operator.api_server.kube import Kube

@@ -4,8 +4,6 @@ It normalises some values: `1000m` becomes `1`, `0.25Gi` becomes `256Mi`, and em
 webhooks can change more. Such an object always differs from the desired one, however often it is written.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

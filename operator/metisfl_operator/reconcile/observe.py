@@ -1,7 +1,5 @@
 """Reads the current state: the federation's objects, its pods, and the controller's status."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """Takes over objects that have no owner but are provably a federation's, and explains why it refuses the others."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Finds out why a pod does not work, from its status, its events and its last output."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

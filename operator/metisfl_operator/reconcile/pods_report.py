@@ -1,7 +1,5 @@
 """Decides what a controller is told about its learners' pods, so that it knows whom to wait for. Pure."""
 
-from __future__ import annotations
-
 from metisfl.api.pods import PodsReport
 from metisfl.exits import ControllerExit, LearnerExit
 from metisfl.spec import KIND

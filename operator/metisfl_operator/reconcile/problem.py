@@ -1,7 +1,5 @@
 """A problem of an object, and the content of a condition."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl_operator.reconcile.reasons import Reason

@@ -1,7 +1,5 @@
 """Reasons of conditions and events. They are part of the API, because users write alerts on them."""
 
-from __future__ import annotations
-
 import re
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """Reconciles one Federation: observe, compute the desired objects, apply, report."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Writes a status, even if the API server refuses a part of it."""
 
-from __future__ import annotations
-
 import re
 
 from metisfl.spec.status import FederationStatus

@@ -1,7 +1,5 @@
 """Decides whether the controller's volume outlasts its Federation."""
 
-from __future__ import annotations
-
 from metisfl.spec.status import ConditionStatus
 from metisfl_operator import names
 from metisfl_operator.api_server.kube import Kube, KubeError

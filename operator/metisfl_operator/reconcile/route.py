@@ -1,7 +1,5 @@
 """Decides the condition RouteAccepted from what the Gateway has written to the status of the TLSRoute. Pure."""
 
-from __future__ import annotations
-
 from metisfl.spec.expose import GatewayRef
 from metisfl_operator.reconcile.problem import Judgement
 from metisfl_operator.reconcile.reasons import Reason, valid_reason

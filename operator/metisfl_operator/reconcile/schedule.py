@@ -1,7 +1,5 @@
 """Decides when a federation needs its next pass if no event causes one. Pure."""
 
-from __future__ import annotations
-
 import random
 
 from metisfl_operator.reconcile.earlier_model import needs_earlier_model

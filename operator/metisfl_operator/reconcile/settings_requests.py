@@ -1,7 +1,5 @@
 """Answers the requests that `resources.settings_request` describes."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from metisfl.spec import KIND

@@ -1,7 +1,5 @@
 """The value that the steps of a pass hand on to each other."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field

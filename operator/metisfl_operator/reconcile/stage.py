@@ -1,7 +1,5 @@
 """The steps of a pass that decide which pods a federation should have, before any queue is asked."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from metisfl.federation.controller_requests import is_controller_requested

@@ -4,8 +4,6 @@ The operator decides this, because the controller's own pod may be the one that 
 failure are kept in the conditions. If the status is lost, the federation gets the whole time again.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

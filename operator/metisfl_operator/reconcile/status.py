@@ -1,7 +1,5 @@
 """Computes `.status`, and decides when to write it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any

@@ -5,8 +5,6 @@ federation that has started keeps its settings, also while it is suspended or qu
 One that has not started follows the operator, so that correcting a wrong image name in the chart repairs it.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

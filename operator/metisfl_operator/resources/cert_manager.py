@@ -1,8 +1,6 @@
 """Certificate objects for cert-manager: the controller's certificate, and the authority that signs learners'
 certificates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from metisfl.spec.security import IssuerRef, TlsSpec

@@ -1,8 +1,6 @@
 """The claim for the controller's volume with checkpoints and history. It is kept at least until the Federation is
 deleted."""
 
-from __future__ import annotations
-
 from metisfl.federation.names import PLAN_ANNOTATION as PLAN_ANNOTATION
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import API_GROUP, Federation

@@ -1,7 +1,5 @@
 """The ConfigMap that the controller reads: the Federation, the partition plan, and who reads which data."""
 
-from __future__ import annotations
-
 import json
 
 from metisfl.api.configuration import configuration_digest

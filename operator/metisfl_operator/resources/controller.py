@@ -1,7 +1,5 @@
 """The controller's StatefulSet. It has one pod, so that two controllers never write to the same volume."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from metisfl.api.access import TOKEN_FILE

@@ -1,7 +1,5 @@
 """The PodDisruptionBudget that protects a running controller from eviction."""
 
-from __future__ import annotations
-
 from metisfl_operator import names
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 

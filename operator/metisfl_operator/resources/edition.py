@@ -4,8 +4,6 @@ continuation.
 When the edition changes, no new pod starts until the old ones are gone.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from metisfl.spec import API_GROUP

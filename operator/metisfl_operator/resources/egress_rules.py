@@ -1,7 +1,5 @@
 """Reads what NetworkPolicies say about a pod's outgoing connections. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from metisfl_operator.resources.metadata import Manifest

@@ -1,7 +1,5 @@
 """A Kubernetes Event about a Federation, as listed by `kubectl describe`."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from metisfl.spec import API_GROUP, API_VERSION, KIND

@@ -4,8 +4,6 @@ Ingress and TLSRoute pass TLS through, and route by the server name that learner
 federation (`metisfl.tls.names`), so any number of federations can share one address and port.
 """
 
-from __future__ import annotations
-
 from metisfl.spec import Federation
 from metisfl.spec.expose import ExposeSpec, ExposeType
 from metisfl_operator import names

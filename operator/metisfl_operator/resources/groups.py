@@ -1,7 +1,5 @@
 """Groups behind aggregators: each is a Federation of its own, which the operator then reconciles like any other."""
 
-from __future__ import annotations
-
 from metisfl.federation.groups import ENTRYPOINT, groups_of
 from metisfl.federation.sources import Sources
 from metisfl.spec import API_GROUP, Federation

@@ -1,7 +1,5 @@
 """Chooses the labels and annotations that all objects of a federation get. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """The StatefulSet of a learner group. Learners have stable names, and so always use the same partition of the data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from metisfl.federation.names import MODEL_KEY_ENTRY, mounted_key_secret

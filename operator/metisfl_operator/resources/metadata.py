@@ -1,7 +1,5 @@
 """Metadata of a federation's objects: owner, labels, and a digest to detect outdated objects."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Where the spec does not show a difference, two volumes count as the same one. Th
 answer of that kind. Nothing would reveal that learners each use all of one file.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from posixpath import join, normpath

@@ -3,8 +3,6 @@
 They only have an effect if the cluster's network enforces them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from urllib.parse import urlsplit
 

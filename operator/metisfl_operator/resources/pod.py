@@ -1,7 +1,5 @@
 """Common parts of the pods of controllers and learners, for Pod Security level "restricted"."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -5,8 +5,6 @@ changes the templates of an unchanged spec, the change needs a new `settings.TEM
 tests/integration/operator/test_upgrade.py checks this with the last release.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from pydantic import BaseModel, ConfigDict

@@ -1,7 +1,5 @@
 """The copy of the operator's pull secrets for a federation. A pod can only use Secrets of its own namespace."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -4,8 +4,6 @@ A rollback also installs the older CustomResourceDefinition. The API server then
 does not have, so the Federation itself no longer shows that anything is missing.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

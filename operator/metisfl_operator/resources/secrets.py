@@ -7,8 +7,6 @@
 <federation>-api-token          what the controller's REST side asks for, and the key of the learners' fingerprints
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """The Service through which learners and users reach the controller inside of the cluster."""
 
-from __future__ import annotations
-
 from metisfl_operator import names
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 

@@ -6,8 +6,6 @@ annotation, and copies the pull secrets for it. Because the request is a Federat
 could also get them by training.
 """
 
-from __future__ import annotations
-
 from metisfl.spec import API_GROUP, API_VERSION, KIND
 from metisfl_operator.resources.metadata import Manifest
 

@@ -1,7 +1,5 @@
 """The learners' code in a ConfigMap: its immutable copy, and how a learner's pod uses it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from metisfl import workspace

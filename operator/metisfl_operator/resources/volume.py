@@ -1,7 +1,5 @@
 """Specs of volume claims, and the claims that pods mount."""
 
-from __future__ import annotations
-
 from metisfl.spec import API_GROUP
 from metisfl.spec.fields import quantity_bytes
 from metisfl_operator.resources.metadata import Manifest

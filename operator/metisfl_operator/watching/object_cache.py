@@ -5,8 +5,6 @@ The cache is updated by the events of kopf's watches, by responses to the operat
 several namespaces, each is listed on its own, so that one that is slow or refused does not affect the others.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence

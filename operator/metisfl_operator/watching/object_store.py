@@ -1,7 +1,5 @@
 """The known objects of one kind. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What dashboards show of a federation's status, which outlasts its controller. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from enum import IntEnum

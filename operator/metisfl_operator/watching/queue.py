@@ -1,7 +1,5 @@
 """Queues federations for reconciling. Each has at most one entry, and is never reconciled twice at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

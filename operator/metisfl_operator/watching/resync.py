@@ -3,8 +3,6 @@
 It also finds the namespaces in which the operator has lost its permissions, and notices when it has them again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

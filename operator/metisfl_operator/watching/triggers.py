@@ -1,7 +1,5 @@
 """Determines which federations need a pass after an object has changed."""
 
-from __future__ import annotations
-
 from metisfl.spec import KIND
 from metisfl_operator.names import LABEL_FEDERATION
 from metisfl_operator.reconcile.kueue.placement import LABEL_QUOTA

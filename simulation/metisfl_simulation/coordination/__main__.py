@@ -1,8 +1,6 @@
 """The coordination process. It is separate from the user's, so that the controller has its usual settings of
 libraries, and so that each simulation imports the user's rule anew."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

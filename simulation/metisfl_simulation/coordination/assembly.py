@@ -1,7 +1,5 @@
 """Creates workers, controller and clients, runs the simulation, and reports to the user's process."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import math

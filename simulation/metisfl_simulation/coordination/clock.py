@@ -1,7 +1,5 @@
 """Simulated time, and what happens next."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Awaitable, Callable
 from itertools import count

@@ -1,7 +1,5 @@
 """Makes a learner's calls to the controller directly, in the same process, instead of over gRPC."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from weakref import WeakValueDictionary

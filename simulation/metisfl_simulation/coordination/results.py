@@ -1,7 +1,5 @@
 """Writes the files of a simulation that has ended: those of a run, and the summary."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The main loop of a simulation: connects clients, passes the controller's messages to them, and advances time."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Adds up the clients' answers to the controller's questions about the statistics of a table."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path

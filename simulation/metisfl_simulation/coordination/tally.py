@@ -1,7 +1,5 @@
 """Counts the work of clients, and keeps the counts for a resumed simulation."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ The duration is known before a task is done, so workers compute results in the o
 only a few ahead. Memory does not grow with the number of participants, and the number of workers changes no result.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """All clients as rows of arrays."""
 
-from __future__ import annotations
-
 import hashlib
 import zlib
 from bisect import bisect_right

@@ -1,7 +1,5 @@
 """The clients that are not connected."""
 
-from __future__ import annotations
-
 import heapq
 
 import numpy as np

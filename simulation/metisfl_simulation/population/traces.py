@@ -1,7 +1,5 @@
 """Traces: CSV files with one row for each client."""
 
-from __future__ import annotations
-
 import io
 import math
 import re

@@ -1,7 +1,5 @@
 """The folder of a sweep, which has a folder for each run, and records what each was started with."""
 
-from __future__ import annotations
-
 import glob
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """What the processes of a sweep do. Each does one job, sends its progress, and ends with `Done`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`metisfl leave-out`: a sweep in which each method makes another learner group the evaluator."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Turns a grid of methods, settings and seeds into validated runs."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

@@ -1,7 +1,5 @@
 """`metisfl.sweep`, which the command `metisfl sweep` calls too."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections import defaultdict

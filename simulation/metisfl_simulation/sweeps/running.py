@@ -1,7 +1,5 @@
 """Starts the jobs of a sweep, several at a time, and shows their progress."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections import deque

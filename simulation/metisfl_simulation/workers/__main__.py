@@ -1,7 +1,5 @@
 """A local worker: does jobs until its connection to the coordination process ends."""
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os

@@ -4,8 +4,6 @@ A job has everything that its result depends on, including the client's state. S
 lost worker can be repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -6,8 +6,6 @@ has the same result each time, and if that result can be restored. All three are
 The weights are restored too, although each task loads others, because `load_client` runs first and may read them.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 from collections import Counter

@@ -4,8 +4,6 @@ A module may download or write its data when it is imported, and a worker that i
 half of a file. Nearly all the time of an import goes into libraries, which all workers can load side by side.
 """
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections.abc import Iterator

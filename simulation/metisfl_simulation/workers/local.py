@@ -1,7 +1,5 @@
 """Workers that are processes on this machine."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Workers that are actors in a Ray cluster."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager

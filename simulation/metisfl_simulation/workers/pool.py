@@ -1,7 +1,5 @@
 """Distributes jobs to workers, and repeats the jobs of workers that are lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Starts the processes of local workers. It imports little, so that they can start before the controller is loaded."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from multiprocessing.connection import Connection
 from pathlib import Path

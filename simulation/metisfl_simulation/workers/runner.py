@@ -1,7 +1,5 @@
 """Does the jobs of one worker, with a new instance of the user's learner class for each, unless it is `Reusable`."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

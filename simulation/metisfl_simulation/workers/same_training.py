@@ -4,8 +4,6 @@ A constructor may compute more than examples from a site's data, such as class w
 same steps, from the same weights and on the same examples.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import AbstractContextManager

@@ -5,8 +5,6 @@ first. Here it is copied at most once, into a segment that both processes have m
 from `SharingConnection.allocate` is already in that segment.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import pickle

@@ -4,8 +4,6 @@ The first line of its standard input is a JSON object with the `confinement` fil
 `arguments` for this process's own interpreter, which reads the rest.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

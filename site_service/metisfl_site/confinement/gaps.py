@@ -1,7 +1,5 @@
 """The restrictions that a machine may be unable to enforce, and their descriptions."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from enum import StrEnum
 from typing import Self

@@ -1,7 +1,5 @@
 """Calls Linux functions that Python does not have."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Before Linux 5.19, Landlock does not let a study rename a file into another folder.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """Keeps a confined learner's ledger outside its state directory, so that the learner can only append to it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Serves the Unix sockets through which a confined learner reaches the process outside."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Gives a process its own network, processes and view of the files; see namespaces(7). Functions raise OSError."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

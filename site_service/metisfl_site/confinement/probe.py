@@ -1,7 +1,5 @@
 """Finds the gaps of this machine: a confined child tries each forbidden thing on the probe's own files and sockets."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

@@ -3,8 +3,6 @@
 `metisfl.sites.record_files` is the learner's side.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import socket

@@ -1,7 +1,5 @@
 """Carries a confined learner's connections to its controller, and to no other address. TLS ends in the learner."""
 
-from __future__ import annotations
-
 import base64
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Permanently restricts the calling process and all processes that it starts."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

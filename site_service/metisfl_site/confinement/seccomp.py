@@ -1,7 +1,5 @@
 """A filter of system calls for what Landlock does not restrict; see seccomp(2)."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -3,8 +3,6 @@
 The learner can put links and pipes into its state directory. The outer process therefore follows no link there.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

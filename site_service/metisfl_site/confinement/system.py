@@ -1,7 +1,5 @@
 """What every confined learner gets of the machine: the system, the installation, devices and variables."""
 
-from __future__ import annotations
-
 import mimetypes
 import os
 import sys

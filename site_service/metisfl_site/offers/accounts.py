@@ -1,7 +1,5 @@
 """A site's report on all its studies: who decided what, what was sent, and what remains of each limit."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """Enforces a policy's `table.columns` by giving a study's code a copy of the table with only these columns."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

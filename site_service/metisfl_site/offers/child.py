@@ -1,7 +1,5 @@
 """Reads a site's table in a child process, which ends if it stops advancing, and returns its memory afterwards."""
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

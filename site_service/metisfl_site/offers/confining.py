@@ -1,7 +1,5 @@
 """What `spec.confinement` means for a site's studies, and how the steward is told."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Applies a site's policy to the terms of an offer, before anything runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """What a site tells authors of studies about itself. Its steward reads the file before sending it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -7,8 +7,6 @@ in it enforces the policy. One that is older than the service's cannot do that e
 protections, and the absence of a field forbids something only in a release that knows the field.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

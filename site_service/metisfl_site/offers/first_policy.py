@@ -1,7 +1,5 @@
 """The text of a new `site.yaml`, and the policy with which its data sets begin. Pure."""
 
-from __future__ import annotations
-
 from textwrap import indent
 
 from metisfl.sites.floors import MAX_COLUMNS, MAX_VALUES, MIN_COUNT, MIN_EXAMPLES

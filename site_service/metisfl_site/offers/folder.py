@@ -19,8 +19,6 @@ approved/DIGEST.json    each offer that was approved
 studies/KEY/            the only folder that a study's learner needs
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, MutableSet
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Entries follow from a study's files, and each has a key. Whatever a full disk or
 therefore added later, once. No entry quotes a learner, whose errors can contain data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """What remains of the limits in the policies of a site's data sets."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The range of dates that a site's report covers."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 

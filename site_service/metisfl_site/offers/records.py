@@ -4,8 +4,6 @@
 missing is therefore an error, and its limits never begin anew. Functions raise OfferError and OSError.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

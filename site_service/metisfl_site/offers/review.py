@@ -1,7 +1,5 @@
 """Compares an offer with a site's policy, packages and earlier approvals. Nothing of the offer's code is imported."""
 
-from __future__ import annotations
-
 import ast
 import os
 import warnings

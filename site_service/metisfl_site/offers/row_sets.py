@@ -1,8 +1,6 @@
 """Tells a steward before approval what `rowSets` would refuse and what the learner would warn of, and grants the
 exception for such a refusal."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Sequence
 from datetime import UTC, datetime

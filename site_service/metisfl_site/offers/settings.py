@@ -1,7 +1,5 @@
 """`site.yaml`: whom a site listens to, and its data sets with their policies."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Literal

@@ -4,8 +4,6 @@ Three parties write one fact each: the coordinator what is `Received`, the stewa
 `Progress`. The state, the possible commands and the service's work all follow from these and the time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

@@ -3,8 +3,6 @@
 The site keeps the settings that it has last served in `served.json`, and records each weaker one in its journal.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Iterator, Mapping

@@ -4,8 +4,6 @@
 `work/`, where each start puts a fresh copy of these files. A study can leave links there, and none is followed.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Collection, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The operator, installed once by its chart, and what tests do with federations in real pods."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import fcntl

@@ -1,7 +1,5 @@
 """Records the connections of pods from the kernel's connection tracking. The node must be this machine."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Nodes that a test may cut off: two further ones of hack/cluster, or the worker of a kind cluster."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Commands reach a controller through a forwarded port, and through the API server's proxy with an earlier role."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

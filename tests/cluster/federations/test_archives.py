@@ -1,7 +1,5 @@
 """A federation is exported and deleted with its volume, and another one goes on from the archive."""
 
-from __future__ import annotations
-
 import json
 import os
 import sqlite3

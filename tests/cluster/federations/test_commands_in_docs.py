@@ -1,7 +1,5 @@
 """The commands that the documentation shows for clusters, run as they are written."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

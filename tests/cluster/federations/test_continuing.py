@@ -1,7 +1,5 @@
 """More rounds, another try, other code, and time in suspension, with real pods."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """`metisfl data put` in a namespace that only admits restricted pods."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import random

@@ -1,7 +1,5 @@
 """Encrypted models in real pods."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

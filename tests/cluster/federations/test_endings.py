@@ -1,7 +1,5 @@
 """Quotas, removal at any moment, what stays after the end, and an operator that is replaced meanwhile."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The promise of the README: one file applied, pods train, the model can be fetched, and only its volume is left."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

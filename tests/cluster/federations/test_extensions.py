@@ -1,7 +1,5 @@
 """A user's rule and selection in real pods."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

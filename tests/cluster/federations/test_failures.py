@@ -1,7 +1,5 @@
 """What goes wrong is told where its user looks, within a minute."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

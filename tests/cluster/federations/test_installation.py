@@ -1,7 +1,5 @@
 """The operator's release is changed, restricted and removed, and federations do not mind."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """What a person has who knows nothing but kubectl: its explanations, and the command line as its plug-in."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

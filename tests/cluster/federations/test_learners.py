@@ -1,7 +1,5 @@
 """Learners that fail, and learners that are too many: the run and its status tell of both."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """One federation is edited while it runs, deleted with its volume kept, and gone on from by another."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -3,8 +3,6 @@
 Each test prints how long the recovery took, which `pytest -s` shows.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A learner's state in real pods, before and after its group gets storage."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The controller's volume is deleted under real pods."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Twenty federations at once on one node: every one ends, none gets another's learners, the operator keeps up."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

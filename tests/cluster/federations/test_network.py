@@ -1,8 +1,6 @@
 """What NetworkPolicies let through. Pods try it out where the network enforces them, as kind's does. In hack/cluster,
 their connections are recorded and compared with the policies."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Models that leave the cluster: to an object store, with credentials from a Secret."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable

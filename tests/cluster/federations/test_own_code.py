@@ -1,7 +1,5 @@
 """The code that the README shows and that `metisfl new` generates runs in the default images."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Secure aggregation in real pods."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

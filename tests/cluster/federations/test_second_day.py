@@ -1,7 +1,5 @@
 """What operators of a platform do after the first run: pipelines in pods, logs, deleted claims and restores."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Mutual TLS as pods have it: what a learner's pod holds opens nothing that is not its own."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable

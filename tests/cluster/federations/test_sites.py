@@ -1,7 +1,5 @@
 """Learners outside of the cluster, with nothing but their bundle; and the command line against a real cluster."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

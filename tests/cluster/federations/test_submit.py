@@ -1,7 +1,5 @@
 """A project with a subpackage, a settings file and a requirement, from its folder to a model."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping

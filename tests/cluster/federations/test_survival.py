@@ -1,7 +1,5 @@
 """What dies comes back, and what was trained is kept."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from itertools import pairwise

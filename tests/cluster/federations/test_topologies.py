@@ -1,7 +1,5 @@
 """Learners behind aggregators, in real pods."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any

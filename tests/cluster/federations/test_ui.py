@@ -1,7 +1,5 @@
 """`metisfl ui` with a real API server, which has to pass on events as they come."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

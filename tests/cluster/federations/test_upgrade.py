@@ -1,7 +1,5 @@
 """Another image for controller and learners, and other numbers of learners, while rounds go on."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress

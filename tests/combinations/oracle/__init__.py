@@ -4,8 +4,6 @@ Who contributed to a version can depend on timing, so it is read from the histor
 and quorum allow. Everything else is computed. Each check raises AssertionError.
 """
 
-from __future__ import annotations
-
 from tests.combinations.oracle import learner_state, masks, metrics, participation, privacy, table, versions
 from tests.combinations.oracle.record import Record
 

@@ -1,7 +1,5 @@
 """Checks what learners keep between tasks: it survives an interruption, and no repeated round counts twice in it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Checks from the bytes of uploads that updates were masked or encrypted."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from tests.combinations import model

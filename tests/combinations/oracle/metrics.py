@@ -1,7 +1,5 @@
 """Recomputes the metrics in summary.json and in the history, as means over single learners, whatever the topology."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections import defaultdict

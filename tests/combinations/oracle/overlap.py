@@ -1,7 +1,5 @@
 """Where a training starts with overlap, and what its learner makes of it (docs/training/slow-lines.md)."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from tests.combinations.journal import Entry

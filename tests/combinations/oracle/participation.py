@@ -1,7 +1,5 @@
 """Checks who contributed to each version."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Checks the privacy that a run says it has spent, and the ledgers of its sites."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """Reads what a run has left: the journal, the history, the model files and summary.json."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Checks that all learners have scaled their tables with the statistics of all training rows."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from tests.combinations import model

@@ -1,7 +1,5 @@
 """Recomputes each version from the stored one before it, so that rounding errors do not add up."""
 
-from __future__ import annotations
-
 import ml_dtypes
 import numpy as np
 

@@ -1,7 +1,5 @@
 """`metisfl bench` as users run it: a process whose last line is one JSON object."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

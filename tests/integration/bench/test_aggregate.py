@@ -1,7 +1,5 @@
 """`metisfl bench aggregate` at sizes that take no time: its shape, and that the mean is right."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.bench.running import bench, run

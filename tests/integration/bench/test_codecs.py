@@ -1,7 +1,5 @@
 """`metisfl bench codecs`, small: bytes and errors are judged, times are not."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.wire.codecs import Codec

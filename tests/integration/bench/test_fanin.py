@@ -1,7 +1,5 @@
 """`metisfl bench fanin`, small: what it says is there and hangs together. Times and memory are not judged."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.bench.running import bench

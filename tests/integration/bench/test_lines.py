@@ -1,7 +1,5 @@
 """`metisfl bench lines` at a small size, and its relay."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """`metisfl bench privacy` at a size that takes no time: masked rounds are exact, also with a lost learner."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl_bench.privacy_table import markdown

@@ -1,7 +1,5 @@
 """`metisfl bench round` at sizes that take no time: its shape, and that every byte of every round was moved."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

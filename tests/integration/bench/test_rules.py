@@ -1,7 +1,5 @@
 """`metisfl bench rules` at sizes that take no time: its shape, and that rules are told apart."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.bench.running import bench, run

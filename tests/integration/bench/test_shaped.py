@@ -1,7 +1,5 @@
 """A shaped link is as slow as asked for. That it is slower still on a busy machine is not judged."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl_bench.isolation import network

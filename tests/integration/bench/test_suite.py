@@ -1,7 +1,5 @@
 """From a measurement to the page, for real with the smallest of the plan."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """This project's side of the comparison for real; the other systems would need the network to be installed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,8 +1,6 @@
 """The learners that MetisFL 1.0 is measured with, against a stand-in for its controller, and the real one where it can
 be installed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A controller on loopback, in this process or as a process of its own, and learners played by the test."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -3,8 +3,6 @@
 Run by `test_power_loss`, which watches its system calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

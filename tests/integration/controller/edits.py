@@ -1,7 +1,5 @@
 """Edits the spec of a controller that is running."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads the events that the controller sends to its web page."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -3,8 +3,6 @@
 Not part of `[dev]`: moto cannot be installed beside the Kubernetes client (docs/operations/output.md).
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

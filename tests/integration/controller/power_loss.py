@@ -4,8 +4,6 @@ A file's content is there once it was synced after the last write; a name that w
 directory was. Anything else may be there or not.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Learners and updates for rounds that use an aggregation rule."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A controller with TLS, and the sites that enrol with it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reads the weights that a controller has committed."""
 
-from __future__ import annotations
-
 import numpy as np
 
 

@@ -1,7 +1,5 @@
 """A federation is exported while it trains, and another one goes on from the archive."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import sqlite3

@@ -1,7 +1,5 @@
 """Models and grants that come with a task, and uploads that use them. Messages are built with plain protobuf."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

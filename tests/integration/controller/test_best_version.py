@@ -1,7 +1,5 @@
 """The best version stays when later ones are deleted."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """SCAFFOLD over gRPC: two sections a transfer, resumed, checked and accepted together; c outlives the controller."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

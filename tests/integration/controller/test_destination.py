@@ -1,7 +1,5 @@
 """What a store may answer, and for how long: destinations against an S3 that does as its reference says."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Uploads in files leave enough disk space for what their round stores. The files of a real round are the oracle."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

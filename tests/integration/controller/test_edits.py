@@ -1,7 +1,5 @@
 """A federation's file is edited under a running controller."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A learner group with role Evaluator, over the wire: what it is told, asked and shown."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """While learners are served, the event loop waits for no disk: on a network it may take its time."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """A whole federation through the real process, held against float64 arithmetic."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """What the controller keeps for a stream that waits for its next message."""
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Models go to S3 and Azure as servers that others wrote understand them, and their makers' clients find them there."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Iterator

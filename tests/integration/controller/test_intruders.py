@@ -1,8 +1,6 @@
 """What the handshake lets through and the controller has to refuse: others' authorities under our root, and connections
 that outlive what opened them."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Callable

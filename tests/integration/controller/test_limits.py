@@ -3,8 +3,6 @@
 Their connections are raw sockets and h2, as gRPC's client sends whole messages only.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """keepUpdates in the whole service: what is listed, and that a disk that takes nothing holds up no round."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Thousands of calls at once: gRPC by itself cancels some that its server has not taken yet."""
 
-from __future__ import annotations
-
 import asyncio
 
 import grpc

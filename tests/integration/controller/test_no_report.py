@@ -1,7 +1,5 @@
 """A site that joins with --no-report."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

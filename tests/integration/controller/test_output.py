@@ -1,7 +1,5 @@
 """Models and their lineage in an object store, from a real controller."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Iterator

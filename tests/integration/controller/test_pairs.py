@@ -1,7 +1,5 @@
 """Every protocol with every aggregation rule: a pair gives the documented models, or is refused with the reason."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Awaitable, Callable

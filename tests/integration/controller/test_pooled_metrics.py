@@ -1,7 +1,5 @@
 """Pooled metrics in a controller: targets, restarts, and sites whose sums are missing."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

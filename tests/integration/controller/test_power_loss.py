@@ -1,7 +1,5 @@
 """What was acknowledged outlives a machine that loses its power."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

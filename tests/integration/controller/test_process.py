@@ -1,7 +1,5 @@
 """The controller's process: how it starts, ends, and says why not."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """What learners may do wrong, and what the network may do to them, against the real service."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Protocols through the real service: the models of each version, held against the papers' formulas in float64."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import threading

@@ -3,8 +3,6 @@
 METISFL_REQUIRE_PROXIES  1: a machine without them is a failure; without it the tests skip and say why
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

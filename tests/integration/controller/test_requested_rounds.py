@@ -1,7 +1,5 @@
 """Rounds on request, as an aggregator asks for them. The test plays the aggregator and its learners."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

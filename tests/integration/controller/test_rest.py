@@ -1,7 +1,5 @@
 """The REST side as the web page uses it: who may have the data, what events say, what users can do, and its schema."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable

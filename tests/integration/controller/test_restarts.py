@@ -1,7 +1,5 @@
 """The controller is killed and comes back: no round is lost, and nothing counts twice."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Callable

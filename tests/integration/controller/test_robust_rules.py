@@ -1,7 +1,5 @@
 """Robust rules in the whole service: attackers among learners that the test plays."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Certificates end while a federation runs, and nobody notices: real sessions, lifetimes of seconds."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import ssl

@@ -1,7 +1,5 @@
 """Aggregation rules and server optimisers in the whole service, with learners in the hands of the test."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

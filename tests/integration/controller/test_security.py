@@ -1,7 +1,5 @@
 """Mutual TLS over real connections: who may enrol, who may speak for whom, and that it lasts."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Metrics of every version are kept for each learner, but for those that keep theirs to themselves."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

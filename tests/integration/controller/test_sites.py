@@ -1,7 +1,5 @@
 """`metisfl join` against a real controller: through a proxy, and past a load balancer that cuts silent connections."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

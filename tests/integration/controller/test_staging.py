@@ -1,7 +1,5 @@
 """Uploads that compete for room, over real gRPC: nobody is refused, nobody starves, and order can be kept."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Transfer processes that are killed or paused during transfers. Other modules repeat their tests with one."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Models in every codec, from the controller's side: what it makes of the updates, and what it refuses."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

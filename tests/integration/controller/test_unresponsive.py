@@ -1,7 +1,5 @@
 """Learners that are there while their code goes on with a cancelled task: nobody waits for them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Results that are no use, in part or as a whole: what the others' round becomes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which warnings a real controller and real learner sessions produce, and what they reveal."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 

@@ -1,7 +1,5 @@
 """A scripted controller that speaks the real protocol on loopback, and learners to let loose on it."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

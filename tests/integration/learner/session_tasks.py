@@ -1,7 +1,5 @@
 """Builds training tasks for a learner's session, and reads what it uploads."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

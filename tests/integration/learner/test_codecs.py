@@ -1,7 +1,5 @@
 """Models in every codec, down and up, on connections that break."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

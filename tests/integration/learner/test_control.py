@@ -1,7 +1,5 @@
 """Control variates over gRPC: two sections each way, which go on wherever the stream broke, and what is remembered."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Code that goes on with a cancelled task: the learner says so, waits for it, and ends when that takes too long."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The gRPC options of both sides, with a proxy between them that goes silent or is slow."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, closing, suppress
 

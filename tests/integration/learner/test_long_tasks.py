@@ -1,7 +1,5 @@
 """A learner reports the progress of long tasks, and keeps its work while the controller is away."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

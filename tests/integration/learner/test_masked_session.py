@@ -1,7 +1,5 @@
 """Whatever tasks a controller sends, a learner that masks its updates sends nothing that it trained in the clear."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

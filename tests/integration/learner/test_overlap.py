@@ -1,7 +1,5 @@
 """A learner that trains before its task arrives, against a scripted controller."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import threading

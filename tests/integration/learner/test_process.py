@@ -1,7 +1,5 @@
 """The real learner process: how it ends, with which status, and what it says."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -1,7 +1,5 @@
 """A learner's session against a controller on a real connection that breaks, restarts and changes its mind."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

@@ -1,7 +1,5 @@
 """A local federation whose groups have aggregators."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

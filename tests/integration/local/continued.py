@@ -1,7 +1,5 @@
 """Settings and results of local runs that are continued."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A learner that fits a line; parameters make it slow, wrong or of another shape."""
 
-from __future__ import annotations
-
 import threading
 import time
 from typing import Any

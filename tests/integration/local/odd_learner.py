@@ -1,7 +1,5 @@
 """Softmax regression on wines at sites where something goes wrong; parameter `site-N` names what."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """`metisfl run` with groups behind aggregators, and the same without."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -1,7 +1,5 @@
 """The digits example in every codec: as accurate as in Float32, for the bytes that the codec promises."""
 
-from __future__ import annotations
-
 import functools
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`metisfl run --resume` after the end of a run."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Any

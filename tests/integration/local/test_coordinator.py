@@ -1,7 +1,5 @@
 """A coordinator with `metisfl run --listen`, and sites that join it with `metisfl join`, all on loopback."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """`metisfl run` with encrypted models."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The digits with learners in turns and an evaluator beside them, as `metisfl run` has them."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A run uses the code that it had at its start, and keeps that code."""
 
-from __future__ import annotations
-
 import json
 import shutil
 

@@ -1,7 +1,5 @@
 """What a run does when it has waited long enough, with limits short enough to see it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock

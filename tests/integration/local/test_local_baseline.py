@@ -1,7 +1,5 @@
 """`evaluation.localBaseline`, with a real controller and real learner sessions."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """What `metisfl new` writes runs at once, and gives a model that can be used."""
 
-from __future__ import annotations
-
 import json
 import re
 from importlib.util import find_spec

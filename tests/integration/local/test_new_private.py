@@ -1,7 +1,5 @@
 """The project of `metisfl new --epsilon` spends its budget on a model that is worth using."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A site is never lost for one bad number, and code that never works is told at once."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

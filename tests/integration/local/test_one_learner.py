@@ -1,7 +1,5 @@
 """One learner and one round equal training without a federation, bit for bit."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

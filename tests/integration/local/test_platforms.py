@@ -1,7 +1,5 @@
 """Runs need nothing that only Linux has."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

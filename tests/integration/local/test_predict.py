@@ -1,7 +1,5 @@
 """A generated project is trained, edited, continued and deleted, and its run still predicts with the result's code."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

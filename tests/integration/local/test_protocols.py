@@ -1,7 +1,5 @@
 """`metisfl run` with each protocol: one learner of three is slow, and all of them learn the line."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

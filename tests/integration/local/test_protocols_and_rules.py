@@ -1,7 +1,5 @@
 """`metisfl run` with every protocol and every rule: versions and metrics are right, or the pair is refused."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`metisfl.run` in scripts and notebooks, with real processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

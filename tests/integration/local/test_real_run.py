@@ -1,7 +1,5 @@
 """`metisfl run` with the controller and learners that also run in pods."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The result of a real run gives the answers on which it was scored."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A federation on this machine that somebody joins with the bundle it wrote, through a proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

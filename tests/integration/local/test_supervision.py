@@ -1,7 +1,5 @@
 """What `metisfl run` promises about its processes, with stand-ins that do not train."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

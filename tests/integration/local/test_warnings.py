@@ -1,7 +1,5 @@
 """Warnings of a run with real processes."""
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Reads and edits the volume claims of a federation."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from metisfl_operator.api_server.kube import KubeError

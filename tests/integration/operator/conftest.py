@@ -3,8 +3,6 @@
 The binaries are those of `make apiserver`, or of KUBEBUILDER_ASSETS.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

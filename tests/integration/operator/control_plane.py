@@ -1,7 +1,5 @@
 """Starts etcd, an API server and a few controllers on loopback, for tests and benchmarks."""
 
-from __future__ import annotations
-
 import functools
 import json
 import os

@@ -1,7 +1,5 @@
 """Ends a federation's run, and reads the pods of its current edition."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from metisfl.api import FederationState

@@ -1,8 +1,6 @@
 """The operator as Helm installs it. There are no nodes, so each of its pods is a process on this machine, with the
 command, the settings and the permissions that the chart gives it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Kueue's types without their schemas, and a stand-in for its scheduler."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Lists a federation's objects, and leaves them without an owner."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.integration.operator.world import World

@@ -1,7 +1,5 @@
 """Certificates and token against a real API server: made, kept, renewed, and mended."""
 
-from __future__ import annotations
-
 import base64
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Claims against a real API server and StatefulSet controller: who makes them, and what may become of their size."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

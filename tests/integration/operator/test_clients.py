@@ -1,7 +1,5 @@
 """The command line against a real API server: in a pod with the chart's role, and for logs of pods that are gone."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The commands for clusters against a real API server, with the operator's own objects and status."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The generated CRD in real API servers: they accept it, and judge the same objects as the models do."""
 
-from __future__ import annotations
-
 import copy
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """The operator decides once whether a study with external sites gets masks."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Nothing is written, and no difference is shown, where two objects differ in spelling alone."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

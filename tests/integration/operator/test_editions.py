@@ -1,7 +1,5 @@
 """Pods are replaced together when the code changes, and when a run continues after its end."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.api import FederationState

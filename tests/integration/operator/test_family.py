@@ -1,7 +1,5 @@
 """A federation and the one behind its aggregator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

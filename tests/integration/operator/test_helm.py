@@ -1,7 +1,5 @@
 """What the charts look up in the cluster when Helm installs or upgrades them."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

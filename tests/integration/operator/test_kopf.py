@@ -1,7 +1,5 @@
 """The operator as it is deployed: `kopf run`, as a process of its own, against a real API server."""
 
-from __future__ import annotations
-
 import copy
 import json
 import os

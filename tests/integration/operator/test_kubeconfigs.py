@@ -1,7 +1,5 @@
 """With any kubeconfig, requests and forwarded ports reach the API server as the same caller as those of kubectl."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """What becomes of a federation and its volume as its spec changes: edits, suspension, removal, return."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

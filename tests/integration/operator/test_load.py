@@ -1,7 +1,5 @@
 """What federations cost the API server, by its own audit log."""
 
-from __future__ import annotations
-
 import copy
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """The Secret with the model key."""
 
-from __future__ import annotations
-
 from tests.integration.operator.world import World
 
 

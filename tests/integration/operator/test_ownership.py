@@ -1,7 +1,5 @@
 """Objects without an owner: which are taken over, which are refused, and what users are told."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.api import FederationState

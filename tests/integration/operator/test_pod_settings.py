@@ -1,7 +1,5 @@
 """`metisfl validate` refuses the pod settings that an API server refuses in a StatefulSet, and no others."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

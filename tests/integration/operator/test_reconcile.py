@@ -1,7 +1,5 @@
 """Reconciling against a real API server and StatefulSet controller; tests play kubelet and federation controller."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

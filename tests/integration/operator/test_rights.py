@@ -1,7 +1,5 @@
 """The operator as it is deployed, with the rights of the chart's Role for one namespace and no others."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

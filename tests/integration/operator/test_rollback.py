@@ -1,7 +1,5 @@
 """Going back to an earlier release: its operator and its CustomResourceDefinition, against a real API server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

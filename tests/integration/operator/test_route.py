@@ -1,7 +1,5 @@
 """The answer of a Gateway becomes a condition of the Federation. The test plays the Gateway."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

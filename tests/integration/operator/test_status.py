@@ -1,7 +1,5 @@
 """Every status that can arise is written: an API server that refuses one would leave the one before it in place."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

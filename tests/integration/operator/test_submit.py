@@ -1,7 +1,5 @@
 """`metisfl.submit` against a real API server."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

@@ -2,8 +2,6 @@
 the same. What a user reads from `metisfl validate` is what `kubectl apply` would say.
 """
 
-from __future__ import annotations
-
 import copy
 import itertools
 from typing import Any

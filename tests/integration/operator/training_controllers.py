@@ -1,7 +1,5 @@
 """The operator with controllers that all train: a module for `kopf run`, where there are no nodes to run real ones."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """A namespace with one Federation in it, whose kubelet and federation controller are the test."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

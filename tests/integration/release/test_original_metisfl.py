@@ -1,7 +1,5 @@
 """The original MetisFL installs a package `metisfl`, too: one environment with both is refused, in either order."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

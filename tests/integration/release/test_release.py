@@ -1,7 +1,5 @@
 """What `make release` builds, installed as users install it: in a new environment, far from the checkout."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tarfile

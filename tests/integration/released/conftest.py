@@ -3,8 +3,6 @@
 METISFL_REQUIRE_HISTORY  1: a clone without their commits is a failure; without it the tests skip and say why
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

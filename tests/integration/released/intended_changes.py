@@ -1,7 +1,5 @@
 """Reads `intended_changes.yaml`, which lists what may differ from the last release."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Each function returns a `part` for each name. A later release may accept more, and must not require more.
 """
 
-from __future__ import annotations
-
 import click
 import griffe
 

@@ -1,7 +1,5 @@
 """Runs the commands of a release, or today's, as a user with a home directory would."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The data of the stored projects, and the commands that train them and predict with them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

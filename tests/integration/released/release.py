@@ -1,7 +1,5 @@
 """The code of each release, as it was committed."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

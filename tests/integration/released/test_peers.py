@@ -1,7 +1,5 @@
 """The one rule for peers, with the code of the releases: the oldest peer takes part, and an older one is refused."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import ExitStack

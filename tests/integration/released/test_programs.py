@@ -1,7 +1,5 @@
 """Programs written against the last release find its commands, Python names, REST paths and fields."""
 
-from __future__ import annotations
-
 import json
 import pkgutil
 import tarfile

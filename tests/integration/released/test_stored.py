@@ -1,7 +1,5 @@
 """What release 0.1.0 stored opens, whole, and that release still reads what is written today."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Stored analyses: results open, interrupted ones reach the right result, and a site's sums and row sets count."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

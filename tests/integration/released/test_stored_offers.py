@@ -3,8 +3,6 @@
 The tests only use commands, and the files that the manual names.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """The projects that `metisfl new` wrote since 0.5.0 run, continue and predict unedited."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """A program that reads a publication of 0.5.0 or later finds the same files, fields and columns in today's."""
 
-from __future__ import annotations
-
 import csv
 import json
 

@@ -1,7 +1,5 @@
 """Stored runs continue to the right model. `archives` describes them."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A script continues with the optimiser, schedule and random numbers that an earlier release has kept for it."""
 
-from __future__ import annotations
-
 import json
 import runpy
 

@@ -3,8 +3,6 @@
 Each stored site has begun three trainings, of which its policy's budget allows five. The tests only use commands.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 

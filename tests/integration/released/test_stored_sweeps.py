@@ -1,7 +1,5 @@
 """Stored sweeps are compared and continued. Each round of a run adds `stride` steps to its model."""
 
-from __future__ import annotations
-
 import csv
 import json
 

@@ -1,7 +1,5 @@
 """A trial with one analysis of each type, and its results according to other libraries."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs a stored `trial` in this process, with the settings that `metisfl run` and `metisfl join` would pass on."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

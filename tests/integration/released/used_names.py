@@ -1,7 +1,5 @@
 """Finds the names that a release's pages, examples, templates and pods import or run, also outside of the reference."""
 
-from __future__ import annotations
-
 import re
 
 from tests.integration.released.release import ROOT, output_of

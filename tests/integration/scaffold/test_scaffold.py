@@ -1,7 +1,5 @@
 """SCAFFOLD whole: a real controller and real learner sessions, against a simulation in float64."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Mapping

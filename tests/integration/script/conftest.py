@@ -1,7 +1,5 @@
 """Scripts, and a federation of sites that run them."""
 
-from __future__ import annotations
-
 from tests.integration.script.started_scripts import start
 from tests.support.coordinator import study
 

@@ -1,7 +1,5 @@
 """An error that stands for the crash of a script."""
 
-from __future__ import annotations
-
 
 class Crash:
     """Raises once, when it is called for the `at`-th time."""

@@ -1,7 +1,5 @@
 """Starts a training script as a learner, and builds its tasks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

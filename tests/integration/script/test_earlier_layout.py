@@ -1,7 +1,5 @@
 """A federation that began when parameters were found by their names continues with its layout."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What a script trains is sent, and what it saves is not lost silently."""
 
-from __future__ import annotations
-
 import io
 import pickle
 import threading

@@ -1,7 +1,5 @@
 """Scripts with torchrun, Trainer and TRL give the results of the same training without a federation."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import json

@@ -1,7 +1,5 @@
 """A script that crashes in the middle of a round and starts again equals the script alone."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """ScriptLearner with real scripts, without a controller."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """A script's progress reaches its learner while the script works."""
 
-from __future__ import annotations
-
 import sys
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Sites that join with `metisfl join -- COMMAND`."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

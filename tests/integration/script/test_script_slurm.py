@@ -3,8 +3,6 @@
 Slurm's daemons listen on all addresses, so they run in a network namespace that only has the loopback device.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

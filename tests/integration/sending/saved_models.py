@@ -1,7 +1,5 @@
 """Writes a model file for `spec.initialModel`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

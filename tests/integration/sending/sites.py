@@ -1,7 +1,5 @@
 """PyTorch learners that send only some of their tensors, and federations of them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Federations that begin with a given model: a file, a download, or the model of an earlier federation."""
 
-from __future__ import annotations
-
 import hashlib
 import threading
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Secure aggregation beside what else a federation can have: the model is that of the same federation in the clear."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Masks clip nothing unless the spec sets a range: the model is NumPy's mean, or the run stops and names the field."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

@@ -1,7 +1,5 @@
 """Masks with a codec: updates take 16 bits, and a sum that does not fit never becomes a model."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

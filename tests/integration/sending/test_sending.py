@@ -3,8 +3,6 @@
 The oracle of most tests is the same federation with all tensors sent: what is trained must come out equal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import logging

@@ -1,7 +1,5 @@
 """Runs `metisfl simulate` and `metisfl run` in a folder with the learner of these tests."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """The page "Compare methods", and sweeps of the projects of `metisfl new`."""
 
-from __future__ import annotations
-
 import csv
 import re
 import shlex

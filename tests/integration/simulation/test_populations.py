@@ -1,7 +1,5 @@
 """Simulated time, losses and traffic, against values that are worked out by hand."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Differential privacy in simulations: the size of the noise, what is spent, and what stays secret."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

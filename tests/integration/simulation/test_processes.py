@@ -1,7 +1,5 @@
 """The processes of simulations and sweeps end with their command, and complete the files of the user's code."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.integration.simulation.commands import Project

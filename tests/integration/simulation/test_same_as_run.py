@@ -1,7 +1,5 @@
 """A simulation has the outcome and the warnings of a run, and the bits of a deterministic one."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`metisfl sweep` with the small learner of these tests."""
 
-from __future__ import annotations
-
 import csv
 import errno
 import json

@@ -1,7 +1,5 @@
 """A simulation collects the statistics of a table as a run does, and trains a new project for it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Sites with tables, and studies that analyse them in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import asynccontextmanager

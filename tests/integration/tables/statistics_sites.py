@@ -1,7 +1,5 @@
 """Sites with tables, and federations that collect their statistics in this process."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace

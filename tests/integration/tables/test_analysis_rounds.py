@@ -1,7 +1,5 @@
 """The rounds of analyses with real controllers and sessions: contributors, restarts, masks, aggregators, failures."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """Statistics and scaling with real controllers and sessions, against NumPy on all rows."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Sites add up their counts of hashed words, of which only coarse weights are kept."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """Rounds are followed in pages, and what is known late of a round is not missed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

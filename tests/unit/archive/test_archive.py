@@ -1,7 +1,5 @@
 """The archive codec: what is written is read, other programs read it too, and whatever is wrong leaves nothing."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import itertools

@@ -1,7 +1,5 @@
 """The bare server must not need more messages than the controller, whose rounds would otherwise look faster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

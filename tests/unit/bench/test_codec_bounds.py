@@ -1,7 +1,5 @@
 """The bounds that codecs are measured against, by hand-made numbers."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """How fan-in divides its learners over processes, and how many files it asks for."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 

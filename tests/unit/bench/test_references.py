@@ -1,7 +1,5 @@
 """Bare sockets and streams must not wait or work more than a round does, which would otherwise look faster."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

@@ -1,7 +1,5 @@
 """The page of benchmarks and the README's figures: numbers come from files, and missing results are named."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The paths and the content of an archive in a cluster."""
 
-from __future__ import annotations
-
 from tests.support.archives import archive
 
 OBJECT = "/apis/metisfl.dev/v1alpha1/namespaces/lab/federations/digits"

@@ -1,7 +1,5 @@
 """Writes the bundle of an external site."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from metisfl_driver.bundle import (

@@ -1,7 +1,5 @@
 """A kubeconfig that leads to an API server of the test's own."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path

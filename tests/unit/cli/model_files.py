@@ -1,7 +1,5 @@
 """A model file, and the paths at which a cluster serves it."""
 
-from __future__ import annotations
-
 import hashlib
 
 from tests.support.scripted_api_server import Answer

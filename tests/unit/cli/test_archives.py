@@ -1,7 +1,5 @@
 """`metisfl export` and `metisfl restore` against an API server that answers as Kubernetes does."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

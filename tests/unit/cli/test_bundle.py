@@ -1,7 +1,5 @@
 """Bundles as files, and what `metisfl join` makes of one."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The commands for clusters, against an API server that answers as Kubernetes does."""
 
-from __future__ import annotations
-
 import base64
 import json
 import threading

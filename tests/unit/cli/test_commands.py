@@ -1,7 +1,5 @@
 """The command line as its users type it."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The Job of `metisfl data put`, and what the command says and removes when the Job does not run."""
 
-from __future__ import annotations
-
 import ast
 import json
 import sys

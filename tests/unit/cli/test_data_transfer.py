@@ -1,7 +1,5 @@
 """The transfer of `metisfl data put`, with the pod's receiver in a thread and a folder as its volume."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

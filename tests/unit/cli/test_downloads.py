@@ -1,7 +1,5 @@
 """A model is saved whole or not at all."""
 
-from __future__ import annotations
-
 import hashlib
 import stat
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A forwarded port, with a thread that sends what a kubelet would."""
 
-from __future__ import annotations
-
 import hashlib
 import socket
 import struct

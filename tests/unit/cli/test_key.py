@@ -1,7 +1,5 @@
 """The commands that make and use a model key."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """What a person reads when a Federation file is wrong."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`metisfl model get` against an API server that answers as Kubernetes does."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace

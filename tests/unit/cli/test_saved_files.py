@@ -1,7 +1,5 @@
 """Federation files and bundles in the forms that editors, shells and spreadsheets save them in."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Output where the encoding lacks characters."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

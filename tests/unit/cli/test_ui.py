@@ -1,7 +1,5 @@
 """`metisfl ui`: the web page of a federation in a cluster, against an API server that answers as Kubernetes does."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The arrays, the clock and the errors of the comparison."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -1,7 +1,5 @@
 """Which runs a file of results keeps."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What cannot be measured, and what is tried again."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The benchmark with learners that train: its cases, its file of results, and its tables."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Kernels that are compiled once, and a script that plays a federation to the state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

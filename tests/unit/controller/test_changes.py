@@ -1,7 +1,5 @@
 """A spec that is edited while the federation runs: what changes, when, and what may not."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Where compiled kernels are looked for, and that one release never uses another's."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

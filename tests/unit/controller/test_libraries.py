@@ -1,7 +1,5 @@
 """Settings of libraries, in a process of their own."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

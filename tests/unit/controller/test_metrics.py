@@ -1,7 +1,5 @@
 """What learners choose does not decide how much Prometheus keeps."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

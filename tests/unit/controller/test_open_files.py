@@ -1,7 +1,5 @@
 """Files that learners' connections leave to the controller's state."""
 
-from __future__ import annotations
-
 import resource
 import threading
 

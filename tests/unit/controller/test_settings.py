@@ -1,7 +1,5 @@
 """Settings from the environment, and how many CPUs there really are."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What is shown while a run goes on."""
 
-from __future__ import annotations
-
 import io
 import math
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Sums of models that are encrypted with CKKS, compared with NumPy in float64."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

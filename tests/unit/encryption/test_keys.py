@@ -1,7 +1,5 @@
 """The model key and its file."""
 
-from __future__ import annotations
-
 import hmac
 import string
 import textwrap

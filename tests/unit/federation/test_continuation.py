@@ -1,7 +1,5 @@
 """Which edits continue a complete federation."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

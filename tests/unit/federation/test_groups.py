@@ -1,7 +1,5 @@
 """From a federation to those behind its aggregators."""
 
-from __future__ import annotations
-
 import json
 from itertools import pairwise
 from pathlib import Path

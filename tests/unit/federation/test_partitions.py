@@ -1,7 +1,5 @@
 """Shares of the data never move: whatever is done to the groups, in whatever order."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

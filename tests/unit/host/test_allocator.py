@@ -1,7 +1,5 @@
 """Page faults, as the kernel counts them, are the oracle: memory that is kept is not mapped anew."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Errors of disks become one sentence; all others pass."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

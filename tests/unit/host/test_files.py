@@ -1,7 +1,5 @@
 """Files are seen whole or not at all."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Modules that learners find: the standard library's, then the user's, then installed ones."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A child behaves the same whether it is forked or started anew, and ends with its parent."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

@@ -1,7 +1,5 @@
 """What the learner's tests share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The values that users get: tasks and their context."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

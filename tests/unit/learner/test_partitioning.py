@@ -1,7 +1,5 @@
 """Shares of a data set: together everything, disjoint, never empty, and the same for everyone who asks."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

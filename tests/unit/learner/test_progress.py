@@ -1,7 +1,5 @@
 """What the reports of a learner's code and of a script become."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from metisfl_learner.learner import Progress

@@ -1,7 +1,5 @@
 """What a Python process sees that has a frozen study first in its search path."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

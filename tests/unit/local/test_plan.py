@@ -1,7 +1,5 @@
 """The processes of a federation and their settings."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A local run waits for learners that load their data, and for their code after the end."""
 
-from __future__ import annotations
-
 import time
 from unittest.mock import MagicMock
 

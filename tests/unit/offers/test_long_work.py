@@ -1,7 +1,5 @@
 """A site's service does not end learners or table jobs that are working."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

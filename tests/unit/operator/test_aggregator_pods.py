@@ -1,7 +1,5 @@
 """The pod of an aggregator, and options of pods."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

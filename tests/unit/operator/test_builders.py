@@ -1,7 +1,5 @@
 """The objects a federation becomes: valid for Kubernetes, restricted, and understood by what runs in them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import replace

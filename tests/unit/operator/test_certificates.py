@@ -1,7 +1,5 @@
 """The Secrets of a federation over its life, as the API server would hand them back."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from dataclasses import replace

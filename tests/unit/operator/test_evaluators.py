@@ -1,7 +1,5 @@
 """Evaluator groups in the operator: pods like any learner's, no share of the data, their own place in the status."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime

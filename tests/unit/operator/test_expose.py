@@ -1,7 +1,5 @@
 """How sites reach the controller: the objects, and the address that bundles name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

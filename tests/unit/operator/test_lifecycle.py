@@ -1,7 +1,5 @@
 """Which pods a federation should have, by what the controller says and said."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """What the operator tells Prometheus of itself."""
 
-from __future__ import annotations
-
 import pytest
 from prometheus_client import CollectorRegistry
 

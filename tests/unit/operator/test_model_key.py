@@ -1,7 +1,5 @@
 """Which pods get the Secret with the model key."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

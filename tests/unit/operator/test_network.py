@@ -1,7 +1,5 @@
 """NetworkPolicies as rendered, judged by what they would let through."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a pod's troubles are called, and whose words explain them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

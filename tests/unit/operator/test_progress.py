@@ -1,7 +1,5 @@
 """Asking a controller, over real HTTP, that may answer anything."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Iterator

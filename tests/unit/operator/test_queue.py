@@ -1,7 +1,5 @@
 """Many reasons to look make one look; one federation is never looked at twice at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A watch that fell behind is noticed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import kopf

@@ -1,7 +1,5 @@
 """Figures as text, when to write, and which changes are events."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from decimal import Decimal
 

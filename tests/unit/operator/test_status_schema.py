@@ -1,7 +1,5 @@
 """Whatever happens to a federation can be told: the CRD's schema takes every status that the operator makes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the controller's pod needs for spec.tracking."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl_operator.resources.controller import controller_set

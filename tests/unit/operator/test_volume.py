@@ -1,7 +1,5 @@
 """Claims: what they ask for once they are there, and who mounts them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The condition Warnings, and how the command line shows it."""
 
-from __future__ import annotations
-
 from metisfl.api import FederationDocument, WarningDocument
 from metisfl.spec.status import ConditionType, FederationStatus
 from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis

@@ -1,7 +1,5 @@
 """Decides whether a NetworkPolicy admits a pod."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from metisfl_operator.names import labels

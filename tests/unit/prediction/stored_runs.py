@@ -1,7 +1,5 @@
 """Writes the folder of a run as its controller would, with given weights instead of training."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The recipe in an ONNX export's description has the steps of the predictor, or is left out."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from PIL import Image, ImageOps

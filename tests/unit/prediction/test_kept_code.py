@@ -1,7 +1,5 @@
 """Predictions and exports use the code that made a version, in a run's folder, in an archive and from a cluster."""
 
-from __future__ import annotations
-
 import json
 import runpy
 import shutil

@@ -1,7 +1,5 @@
 """What the process of a model gets from the program that calls it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`metisfl.load`, and what it shares with `metisfl.predict`: a child process that leaves the caller as it is."""
 
-from __future__ import annotations
-
 import builtins
 import enum
 import json

@@ -1,7 +1,5 @@
 """Predictions of images, of boosted trees, and of a learner's own predictor."""
 
-from __future__ import annotations
-
 import runpy
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """A predictor reads a model's outputs as its loss does, and `metisfl check` finds one that differs from its learner."""
 
-from __future__ import annotations
-
 import json
 import runpy
 import sys

@@ -1,7 +1,5 @@
 """A model in each kind of worker of a real gunicorn."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

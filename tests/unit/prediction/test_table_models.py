@@ -1,7 +1,5 @@
 """`metisfl predict` and `metisfl evaluate` for generated table projects, against plain PyTorch and scikit-learn."""
 
-from __future__ import annotations
-
 import json
 import runpy
 import shutil

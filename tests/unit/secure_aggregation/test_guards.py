@@ -1,7 +1,5 @@
 """What would give away a single update is refused, and wrong messages never give a sum."""
 
-from __future__ import annotations
-
 import pickle
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Learners with identity keys notice a controller that does not keep to the protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Packed sums against sums in int64."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from numpy.typing import NDArray

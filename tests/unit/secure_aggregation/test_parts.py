@@ -1,7 +1,5 @@
 """Shamir's shares, the graph, quantisation and masks, each by itself."""
 
-from __future__ import annotations
-
 import itertools
 
 import numpy as np

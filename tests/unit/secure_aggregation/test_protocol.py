@@ -1,7 +1,5 @@
 """The whole protocol: the exact sum comes out while enough learners remain, and nothing otherwise."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Population files, traces, and which specs can be simulated."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

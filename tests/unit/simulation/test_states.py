@@ -1,7 +1,5 @@
 """The state directories that a worker gives to learners."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from metisfl_simulation.states import StateDirectories, read_state

@@ -1,7 +1,5 @@
 """Which runs a sweep has, and which grids it refuses before it starts any."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl_driver.local.python_api import definition_of

@@ -1,7 +1,5 @@
 """The files of a comparison keep users' text as text."""
 
-from __future__ import annotations
-
 import csv
 from xml.etree import ElementTree
 

@@ -1,7 +1,5 @@
 """The generated CRD: bounded everywhere, documented everywhere, and never older than the models."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every example of the documentation is one that works, and every part of a spec has one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The table of fields has exactly one row for each field of the spec."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from metisfl.spec import FederationSpec

@@ -1,7 +1,5 @@
 """Quantities, as Kubernetes reads them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """What overlap is refused with, and what a controller asks of learners with it."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.federation.terms import is_plain_mean

@@ -1,7 +1,5 @@
 """Values without quotes, as kubectl 1.20.2 printed them: `kubectl label --local -f FILE -o json x=y`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """One fixture for each thing pydantic emits that a structural schema may not hold."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated, Any, Literal
 

@@ -1,7 +1,5 @@
 """A project as people have it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`metisfl submit` without a cluster."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

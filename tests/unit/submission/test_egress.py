@@ -1,7 +1,5 @@
 """Whether NetworkPolicies keep learners from reaching a package index."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

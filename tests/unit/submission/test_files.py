@@ -1,7 +1,5 @@
 """Which files of a project are sent."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

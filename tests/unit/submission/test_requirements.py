@@ -1,7 +1,5 @@
 """Requirements are pinned at submission, and a pod's init container installs exactly these versions."""
 
-from __future__ import annotations
-
 import base64
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A project whose learners run a script."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

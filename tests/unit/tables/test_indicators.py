@@ -1,7 +1,5 @@
 """Which numbers get an indicator of missing values, and that a model keeps the ones that it was trained with."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

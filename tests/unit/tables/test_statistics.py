@@ -1,7 +1,5 @@
 """Exact sums, and the statistics that follow from them, against NumPy on all rows."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The certificates against cryptography's own verifier, which follows the CA/Browser Forum's rules."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Made where missing, kept while good, renewed at two thirds; never a root without need."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Chains that were made with `openssl`, held against what gRPC does with them at both ends of a connection."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Codecs: each holds what its docstring says of it, for every value a tensor may have."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Any

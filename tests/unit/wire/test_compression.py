@@ -1,9 +1,8 @@
 """Chunks that travel compressed: whole again, never larger, and no bomb."""
 
-from __future__ import annotations
+from compression import zstd
 
 import pytest
-import zstandard
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -51,11 +50,11 @@ def test_any_generated_client_can_read_it() -> None:
     block = bytes(5000)
     chunk = pb.UploadRequest.FromString(frames.encode_chunk(0, 0, memoryview(block), Zstd(3))).chunk
     assert chunk.compression == model_pb2.COMPRESSION_ZSTD
-    assert zstandard.decompress(chunk.data) == block
+    assert zstd.decompress(chunk.data) == block
 
 
 def test_what_does_not_get_smaller_is_sent_as_it_is() -> None:
-    noise = memoryview(zstandard.compress(bytes(range(256))))
+    noise = memoryview(zstd.compress(bytes(range(256))))
     assert frames.encode_chunk(0, 0, noise, Zstd(19)) == frames.encode_chunk(0, 0, noise)
 
 
@@ -75,16 +74,16 @@ def test_a_section_is_resumed_by_its_own_bytes(level: int) -> None:
 @pytest.mark.parametrize(
     ("payload", "complaint"),
     [
-        (zstandard.compress(bytes(CHUNK_BYTES + 1)), "1048577 bytes; at most 1048576 are allowed"),
+        (zstd.compress(bytes(CHUNK_BYTES + 1)), "1048577 bytes; at most 1048576 are allowed"),
         (
-            zstandard.ZstdCompressor(write_content_size=False).compress(bytes(100)),
+            zstd.compress(bytes(100), options={zstd.CompressionParameter.content_size_flag: 0}),
             "no content size, which model.proto requires",
         ),
-        (zstandard.compress(bytes(100)) + b"more", "not a compressed chunk"),
-        (zstandard.compress(bytes(100))[:-1], "not a compressed chunk"),
+        (zstd.compress(bytes(100)) + b"more", "not a compressed chunk"),
+        (zstd.compress(bytes(100))[:-1], "not a compressed chunk"),
         (b"no frame at all", "not a compressed chunk"),
         (b"", "not a compressed chunk"),
-        (zstandard.compress(bytes(99)), "does not match its checksum"),
+        (zstd.compress(bytes(99)), "does not match its checksum"),
     ],
 )
 def test_bombs_and_what_is_no_frame_are_refused(payload: bytes, complaint: str) -> None:

@@ -1,7 +1,5 @@
 """The hand-written frame codec against the generated protobuf classes."""
 
-from __future__ import annotations
-
 import itertools
 import struct
 

@@ -1,7 +1,5 @@
 """Layouts: where tensors lie, what round trips, and what is refused."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The memory of a transfer is reused, but never while the user's code can still read it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The method table against the service that controller.proto describes."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

@@ -1,7 +1,5 @@
 """Two sections in one transfer: where they lie, how they are announced, and how they arrive wherever a stream broke."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 from typing import Any

@@ -1,8 +1,6 @@
 """Access to arrays by their addresses, and an atomic counter, so that one compiled kernel can process any number of
 models with any dtype."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from llvmlite import ir

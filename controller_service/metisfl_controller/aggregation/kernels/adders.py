@@ -6,8 +6,6 @@ may be fused into one rounding ("contract"), in the same way for every group siz
 models are added together. All values are finite.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from typing import Any

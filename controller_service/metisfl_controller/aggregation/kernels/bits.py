@@ -1,8 +1,6 @@
 """Conversions of 16-bit floats by their bits, because Numba supports neither float16 nor bfloat16 on CPUs. Written
 without branches, so that loops over them are vectorised."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

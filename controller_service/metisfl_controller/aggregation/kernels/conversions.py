@@ -2,8 +2,6 @@
 `metisfl.wire.codecs`. Results are equal to those of its NumPy reference bit for bit (except that the bits of NaNs may
 differ)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from typing import Any

@@ -3,8 +3,6 @@
 For `a if a < b else b`, stored in the place of `a`, LLVM generates a masked store, which is five times slower.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from llvmlite import ir

@@ -1,7 +1,5 @@
 """Searches uploads for values that make them unusable, before they are added to the sums."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ Models whose loop prefetches are added in short pieces of a block. The next piec
 results of the current one are written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any

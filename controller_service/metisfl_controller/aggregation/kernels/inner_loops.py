@@ -4,8 +4,6 @@ So a controller only compiles the loops that its models need, and each only once
 outer loop over blocks of thousands of elements, the cost of a call by address is negligible.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Any

@@ -1,7 +1,5 @@
 """Numbers for the types of elements. Kernels receive addresses, and the kind determines what is stored there."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

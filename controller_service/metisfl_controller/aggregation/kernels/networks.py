@@ -1,8 +1,6 @@
 """Sorting networks: sequences of comparisons after which row r contains the r-th smallest value of every column. All
 columns use the same comparisons, so they are done on vectors."""
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

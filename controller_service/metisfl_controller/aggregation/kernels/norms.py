@@ -1,7 +1,5 @@
 """Computes the norm of an update in any encoded form, in one pass."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Computes the inner products of all pairs of models in one pass, from which distances and norms are derived."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

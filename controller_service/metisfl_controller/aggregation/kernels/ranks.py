@@ -4,8 +4,6 @@ A block of each model becomes a row of a scratch matrix that stays in the cache.
 vector of columns at a time, without branches that depend on the values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ All take the addresses of the model's planes, `at`, the first element of the blo
 `row` (n,), to which they write elements `at` … `at + n`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Prepares the kernels for use."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Divides work into blocks for several threads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 

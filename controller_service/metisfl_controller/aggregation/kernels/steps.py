@@ -3,8 +3,6 @@
 There is one kernel for all optimisers and dtypes. Intermediate values are float64.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

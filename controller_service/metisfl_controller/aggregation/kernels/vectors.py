@@ -5,8 +5,6 @@ Sixteen elements are four independent chains with AVX2, and two with AVX-512, wh
 memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ dtype.
 They return the number of results that are not finite, which is possible even if sums and bases are finite.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from typing import Any

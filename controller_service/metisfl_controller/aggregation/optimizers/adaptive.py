@@ -11,8 +11,6 @@ for each parameter on its own, without bias correction, as in the paper. Paramet
 keeps two moments: 8 bytes a parameter.
 """
 
-from __future__ import annotations
-
 from metisfl_controller.aggregation.kernels.steps import ADAGRAD, ADAM, YOGI
 from metisfl_controller.aggregation.optimizers.optimizer import OptimizerStep
 

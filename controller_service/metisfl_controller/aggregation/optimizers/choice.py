@@ -1,7 +1,5 @@
 """Creates the optimiser step in `spec.aggregation.serverOptimizer`."""
 
-from __future__ import annotations
-
 from metisfl.spec.server_optimizer import ServerOptimizerSpec, ServerOptimizerType
 from metisfl_controller.aggregation.optimizers.adaptive import adagrad, adam, yogi
 from metisfl_controller.aggregation.optimizers.momentum import momentum

@@ -7,8 +7,6 @@ With `nesterov`, as in DiLoCo (arXiv 2311.08105) and torch.optim.SGD: x_{t+1} = 
 Parameters: η `learningRate` (1), β `momentum` (0.9). Keeps one moment: 4 bytes a parameter.
 """
 
-from __future__ import annotations
-
 from metisfl_controller.aggregation.kernels.steps import MOMENTUM, NESTEROV
 from metisfl_controller.aggregation.optimizers.optimizer import OptimizerStep
 

@@ -8,8 +8,6 @@ for float64 tensors, and intermediate values are float64. The moments are stored
 controller continues with exactly the same values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """`serverOptimizer.schedule: Falling`. It uses only the spec and the numbers of examples, which are public. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 

@@ -15,8 +15,6 @@ The rows of a tensor's matrix are its second to last dimension, and the others a
 more than 256 elements, is not rotated.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

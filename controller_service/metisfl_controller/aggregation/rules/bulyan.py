@@ -14,8 +14,6 @@ attackers. Each coordinate then stays within the spread of honest values around 
 multiplications per element, and one for order statistics of K − 2f uploads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Self
 

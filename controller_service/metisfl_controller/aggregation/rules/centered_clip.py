@@ -14,8 +14,6 @@ fewer than K / 2 attackers; one iteration lets f of them move the centre by no m
 Cost: two passes, the first with K² / 2 multiplications an element.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Self
 

@@ -4,8 +4,6 @@ All other tensors get the weighted mean, as with FedAvg. The user's state is kep
 a round receives the same values whether or not the controller was restarted, and a failed round changes nothing.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Distances between updates, computed from their inner products. Pure NumPy on small matrices."""
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

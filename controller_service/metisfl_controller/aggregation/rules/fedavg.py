@@ -6,8 +6,6 @@ This applies to every tensor, trainable or not: running means are averaged like 
 If learners send updates u_k = w_k − w_t, the result is the same mean, w_{t+1} = w_t + Σ_k p_k · u_k / Σ_k p_k.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from metisfl.spec.aggregation_rules import AggregationRule

@@ -12,8 +12,6 @@ In the terms of `WeightedMean`: q_k = p_k / a_k and D = P / τ_eff = P² / Σ_k 
 Σ_k p_k · a_k / P, as the paper takes it when all learners use the same optimiser.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Self
 
 from metisfl.secure_aggregation.weights import accumulated_steps

@@ -18,8 +18,6 @@ it is w_t + u_k, rounded to the tensor's dtype. Each is a file of the state dire
 once the version that it went into is committed. Of a round that is not, nothing remains.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -9,8 +9,6 @@ sums are read once for each upload.
 Based on MetisFL's rule of this name (Stripelis et al. 2023, arXiv 2311.00334, "stride length").
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Self
 
 from metisfl.spec.aggregation import AggregationSpec

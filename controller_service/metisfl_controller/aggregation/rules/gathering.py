@@ -15,8 +15,6 @@ of the uploads instead, an attacker could send very large values, and the roundi
 second attacker.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from typing import ClassVar

@@ -14,8 +14,6 @@ of the weight; v then stays within a constant times the largest distance of an h
 Cost: two passes, the first with K² / 2 multiplications an element.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Self
 

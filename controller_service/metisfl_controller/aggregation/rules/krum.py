@@ -13,8 +13,6 @@ than a constant times the honest updates' spread, which grows with √d.
 Cost: one pass with K² / 2 multiplications an element, and one over what was chosen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Self
 

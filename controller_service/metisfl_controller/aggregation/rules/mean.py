@@ -12,8 +12,6 @@ came, without forming a difference, and what is missing of w_t is added once, at
 q_k · s_k and a share of 1 − c of the base. FedAvg without scales has c = 1, and needs no base.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Self

@@ -10,8 +10,6 @@ the smallest and the largest honest value.
 Cost: one pass, and about K · log2(K)² / 4 comparisons an element, eight at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar, Self
 

@@ -22,8 +22,6 @@ All control variates are reset if a learner loses its own, if its weight changes
 earlier contributor. The control variate of a learner that has left permanently remains part of c.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

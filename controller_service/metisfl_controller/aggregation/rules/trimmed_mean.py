@@ -11,8 +11,6 @@ then stays between the smallest and the largest honest value. Without attackers 
 Cost: one pass, and about K · log2(K)² / 4 comparisons an element, eight at a time.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Records when learners started which activity, for display."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from itertools import islice

@@ -1,7 +1,5 @@
 """Compares the digests of code that learners send in Join. They detect mistakes: a site can send any digest."""
 
-from __future__ import annotations
-
 import re
 import zipfile
 from collections import defaultdict

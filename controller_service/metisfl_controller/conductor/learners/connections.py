@@ -1,7 +1,5 @@
 """Learners' connections: their leases, and the streams on which they receive tasks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Completes the state machine's tasks with what the other parts know, and sends them to learners."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.proto.v1 import controller_pb2 as pb

@@ -4,8 +4,6 @@ The controller only sees fingerprints. The key of the first learner that joins i
 records it. Until then, it only holds while a learner with that key is present, so that a mistake can be corrected.
 """
 
-from __future__ import annotations
-
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.registry import Registry

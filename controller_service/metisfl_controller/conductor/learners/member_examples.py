@@ -1,7 +1,5 @@
 """How many training examples the members of a federation have, including members that are not connected."""
 
-from __future__ import annotations
-
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.registry import Registry

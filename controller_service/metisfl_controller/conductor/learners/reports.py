@@ -1,7 +1,5 @@
 """Converts the learners' evaluations from messages of the wire protocol."""
 
-from __future__ import annotations
-
 from metisfl.metrics.intervals import Interval
 from metisfl.metrics.pooled import sums_of
 from metisfl.metrics.validation import parse_shapes, unpacked

@@ -1,7 +1,5 @@
 """Checks that learners which divide one source really have the same data, which the spec cannot prove."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Decides what follows when a learner cannot take gradient steps (`training.gradientSteps`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Converts tasks to messages of the wire protocol."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from metisfl.federation.terms import training_of

@@ -1,7 +1,5 @@
 """Stores how long a federation has been active, and warns if other time has used up termination.maxDurationSeconds."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from metisfl.api.reasons import RunReason

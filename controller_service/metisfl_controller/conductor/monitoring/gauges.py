@@ -1,7 +1,5 @@
 """Updates the Prometheus gauges about the state of a federation."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Mapping

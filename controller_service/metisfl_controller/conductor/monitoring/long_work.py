@@ -1,7 +1,5 @@
 """Shows the work of learners that takes long, and reports work that has stalled."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from metisfl.api.documents import LearnerActivity, WorkDocument

@@ -1,7 +1,5 @@
 """Adds the warnings of learners, rules and the state machine, and its own observations, to the federation's list."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A learner does not know what other learners read. A site that does not share the
 parameters, so its warning may concern any of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Describes a run's wait for absent learners: for whom, why, since when, and what ends it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Plans the steps of a federation with shared noise (`metisfl.shared_noise`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 

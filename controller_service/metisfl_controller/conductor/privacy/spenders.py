@@ -4,8 +4,6 @@ A site that has lost its state directory joins again under its old name, or enro
 site from a new one, so every learner that could be such a site begins with the largest loss so far.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace

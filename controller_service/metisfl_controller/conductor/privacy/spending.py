@@ -1,7 +1,5 @@
 """Follows the privacy that a federation spends (`spec.privacy.differentialPrivacy`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass

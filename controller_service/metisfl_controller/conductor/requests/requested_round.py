@@ -1,7 +1,5 @@
 """Rounds on request: the request of an aggregator, and its result."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Receives an aggregator's requests for rounds, and executes the commands of `rounds.sources.RequestedRounds`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The interface between the conductor and the schemes that protect updates."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager, nullcontext
 
 from metisfl.proto.v1 import controller_pb2 as pb

@@ -1,7 +1,5 @@
 """Sums updates that are encrypted with CKKS."""
 
-from __future__ import annotations
-
 import asyncio
 
 from metisfl.wire.layout import Buffer

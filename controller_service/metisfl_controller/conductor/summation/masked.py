@@ -1,7 +1,5 @@
 """Sums masked updates: relays the learners' key exchange, stores the masked sum, and removes its masks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace

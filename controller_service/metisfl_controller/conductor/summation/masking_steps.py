@@ -1,7 +1,5 @@
 """Converts the steps of secure aggregation to messages of the wire protocol, and back."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import assert_never

@@ -1,7 +1,5 @@
 """Sums updates that the controller can read, and adds noise for differential privacy with unit Learner."""
 
-from __future__ import annotations
-
 from metisfl_controller.aggregation.noisy import NoisyMean
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount

@@ -1,7 +1,5 @@
 """Sums readable updates in rounds whose attempts each begin a new sum."""
 
-from __future__ import annotations
-
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.aggregation.rules.mean import MeanOptions, WeightedMean
 from metisfl_controller.conductor.privacy.shared_noise import SharedSteps

@@ -1,7 +1,5 @@
 """Keeps a swarm's encrypted updates, passes them to the learner that merges, and commits what it returns."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Runs `spec.analyses` one after the other, on the rounds of exact sums. The federation ends with them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Set

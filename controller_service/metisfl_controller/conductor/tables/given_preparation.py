@@ -4,8 +4,6 @@ A model has learnt its weights for one scaling. With the new sites' means, older
 that it was trained on.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import BinaryIO

@@ -1,7 +1,5 @@
 """Asks the two questions of `table.statistics: Private`. The learners add the noise, and pay for it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Keeps the split by the position of rows for the stored runs and learners that began with it."""
 
-from __future__ import annotations
-
 from metisfl.api.warnings import WarningReason
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.registry import Learner

@@ -1,7 +1,5 @@
 """Collects the statistics of `spec.table` before version 0. Learners only become ready once they have them."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import replace

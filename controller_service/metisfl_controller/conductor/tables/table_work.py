@@ -1,7 +1,5 @@
 """Chooses what the controller does for a federation's table."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.spec import FederationSpec

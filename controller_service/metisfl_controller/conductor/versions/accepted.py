@@ -1,7 +1,5 @@
 """The results that have been accepted, and are not in a committed version yet."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, MutableMapping
 
 from metisfl_controller.rounds.values.tasks import TaskId

@@ -6,8 +6,6 @@ learner may return, so updates wait for it until the round closes. There is one 
 round or becomes a member again, updates of learners after it may already have been added.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 

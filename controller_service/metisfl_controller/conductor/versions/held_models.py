@@ -14,8 +14,6 @@ That is 2 differences for a model of 4 MB, 5 for 40 MB, and never more than 7. A
 the whole model. With protocol Asynchronous, a download that takes longer than two versions may give the version itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Set
 from dataclasses import dataclass

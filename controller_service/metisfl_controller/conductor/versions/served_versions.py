@@ -6,8 +6,6 @@ files into mapped files on request. If a version is removed from memory during a
 and then resumed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Set
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Encodes new versions for learners, and keeps the base of their updates."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field

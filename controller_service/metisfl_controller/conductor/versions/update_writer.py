@@ -5,8 +5,6 @@ other waiting uploads. If the disk is full, or so slow that too many updates wai
 logged, and has no other effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Validates received uploads, and passes valid ones to the round. Each result counts only once."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Each command runs as a task. Tasks take turns in the order in which they were cr
 folds of a round come after its beginning and before its commit.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping, Set
 from dataclasses import dataclass, field, replace

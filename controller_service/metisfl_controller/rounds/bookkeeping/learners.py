@@ -1,7 +1,5 @@
 """The learners that are ready for work, and the commands that are sent to them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 
 from metisfl.api.documents import LearnerActivity

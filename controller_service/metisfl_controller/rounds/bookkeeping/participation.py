@@ -1,7 +1,5 @@
 """The participants of an open round, and the state of each."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Collection, Mapping

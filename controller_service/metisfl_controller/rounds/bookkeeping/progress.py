@@ -12,8 +12,6 @@ Code that has never shown any progress looks like a hang from its start, so it o
 The connections write here, and the state machine only reads when a deadline is due. So heartbeats cause no events.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Applies a selection policy, and keeps the information about learners that it needs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 

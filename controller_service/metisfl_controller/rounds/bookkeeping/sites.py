@@ -5,8 +5,6 @@ A learner in a pod counts as a site too, because its node may be away for as lon
 learner itself fails. Any other learner that does not return makes the federation fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from metisfl_controller.rounds import messages as m

@@ -1,7 +1,5 @@
 """All criteria for the end of one federation, and the metrics that they have received."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """Lets all learners evaluate a version before the next round, in which only some of them will train."""
 
-from __future__ import annotations
-
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.evaluation.request import EvaluationRequest

@@ -6,8 +6,6 @@ only choose among versions that descend from its last one, which has often overf
 With masked metrics, it gives a version that votes have chosen its total, once all sites are back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from metisfl_controller.rounds import messages as m

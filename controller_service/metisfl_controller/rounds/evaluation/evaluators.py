@@ -5,8 +5,6 @@ and the versions that it has missed are reported. The metrics of a version are e
 evaluators that have reported so far. They are conclusive when no evaluator is working on it any more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Set
 from dataclasses import dataclass
 

@@ -1,8 +1,6 @@
 """The evaluation of the last version. Learners evaluate it in a separate task, because there is no further round in
 which they would download it. Evaluators get some time to report it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 from itertools import chain

@@ -1,7 +1,5 @@
 """Records the metrics of each version, and determines whether they end the federation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from metisfl.api.warnings import WarningReason

@@ -4,8 +4,6 @@ Consecutive versions have similar or equal metrics, so totals over sets that dif
 values. All totals therefore cover exactly the sites of the first one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Set
 from dataclasses import dataclass, field

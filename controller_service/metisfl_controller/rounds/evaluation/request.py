@@ -1,7 +1,5 @@
 """Asks learners for the metrics of one version in tasks of their own, and collects their reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Lets the evaluators evaluate the result of a run, if that is an earlier version which some of them have skipped."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

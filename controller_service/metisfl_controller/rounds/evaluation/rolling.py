@@ -6,8 +6,6 @@ all learners. Versions created in the meantime are skipped. The next evaluation 
 after this one has ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 
 from metisfl_controller.rounds.bookkeeping.learners import Learners

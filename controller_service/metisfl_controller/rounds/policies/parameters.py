@@ -1,7 +1,5 @@
 """Parameters of the protocols SemiSynchronous and Asynchronous."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

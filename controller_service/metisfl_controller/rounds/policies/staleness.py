@@ -4,8 +4,6 @@ The staleness τ of an update is the number of versions that were created since 
 All weights are 1 at τ = 0, and never increase with τ (FedAsync, arXiv 1903.03934, section 5.2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from metisfl.spec.protocol import StalenessSpec, StalenessType

@@ -3,8 +3,6 @@
 There is one pure function for each value of `spec.aggregation.weighting`. All return positive, finite numbers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from metisfl.spec.aggregation import Weighting

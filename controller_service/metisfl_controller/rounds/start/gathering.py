@@ -1,7 +1,5 @@
 """Waits for learners before the work begins, so that it does not depend on which pod starts first."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl_controller.rounds.bookkeeping.learners import Learners

@@ -1,7 +1,5 @@
 """Gets the initial model, version 0, from the first learner by name, or from the next one if that fails."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number

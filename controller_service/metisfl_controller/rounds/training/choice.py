@@ -1,7 +1,5 @@
 """Creates the training for the protocol in a plan."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from metisfl_controller.rounds import messages as m

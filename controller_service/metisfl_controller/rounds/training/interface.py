@@ -1,7 +1,5 @@
 """The interface between the state machine and the training protocols, from the initial model to the end."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Protocol

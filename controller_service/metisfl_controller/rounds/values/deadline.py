@@ -1,7 +1,5 @@
 """The one rule by which a deadline waits for learners that are working."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Federated evaluation: metrics of a model version over the held-out examples of all learners."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import dataclass, field, replace

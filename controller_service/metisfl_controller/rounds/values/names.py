@@ -1,7 +1,5 @@
 """Sorts and lists learners by name, `<group>-<ordinal>`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 

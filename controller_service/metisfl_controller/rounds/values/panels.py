@@ -1,7 +1,5 @@
 """Decides which versions' metrics can be compared: those that were measured on the same examples. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 

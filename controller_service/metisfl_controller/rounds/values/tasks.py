@@ -1,7 +1,5 @@
 """Task ids."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import NamedTuple
 

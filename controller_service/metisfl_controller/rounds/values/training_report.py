@@ -1,7 +1,5 @@
 """The report that a learner sends with its update."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

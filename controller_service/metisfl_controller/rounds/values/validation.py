@@ -1,7 +1,5 @@
 """What one or several learners can contribute to the validation of a version."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 A version is compared with the best one so far by their totals if both have one, and otherwise by a vote.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 from dataclasses import dataclass
 

@@ -11,14 +11,12 @@ The binding is imported without the package `tenseal`. That package loads its ow
 which aborts the process if another package, such as grpcio-tools, has loaded a different version.
 """
 
-from __future__ import annotations
-
 import struct
+from compression import zstd
 from pathlib import Path
 
 import _sealapi_cpp as sealapi
 import numpy as np
-import zstandard
 from numpy.typing import NDArray
 
 from metisfl.encryption.keys import ModelKey
@@ -106,7 +104,7 @@ class Cipher:
         signature, compression, _ = _HEADER.unpack_from(saved)
         content = saved[_HEADER.size :]
         if compression == _ZSTD:
-            content = zstandard.ZstdDecompressor().decompressobj().decompress(content)
+            content = zstd.decompress(content)
         return signature, content
 
     def _plaintext_of(self, slots: NDArray[np.complex128], scale: float) -> sealapi.Plaintext:

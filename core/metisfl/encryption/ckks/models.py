@@ -5,8 +5,6 @@ Sums of digits are exact, so the only error is that of the first rounding. In th
 3 · 10⁻⁸, whatever the weights and however many learners deliver.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Reads the objects in YAML text as plain JSON values, as strictly as the Kubernetes tools."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ kubectl follows the rules of go-yaml, which differ from Python's: `y` and `1e-3`
 and a number for kubectl. `12:30` is the other way round.
 """
 
-from __future__ import annotations
-
 import math
 import re
 

@@ -1,7 +1,5 @@
 """Mappings and lists that keep the text of their values in a YAML file, because `00123` is read as the number 83."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

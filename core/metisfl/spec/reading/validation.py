@@ -1,7 +1,5 @@
 """Validates a document against a model, either as strictly as the API server or as people write it."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 With aliases, a few lines can stand for billions of values or gigabytes of text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """PyYAML's loader and dumper with the types of JSON and kubectl."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

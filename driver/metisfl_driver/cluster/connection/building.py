@@ -1,7 +1,5 @@
 """Builds the connection to an API server, and builds it again when its credentials no longer hold."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Obtains a user's token or client certificate: from the kubeconfig, from a plug-in or from an identity provider."""
 
-from __future__ import annotations
-
 import base64
 import json
 import math

@@ -1,7 +1,5 @@
 """Reads and merges kubeconfig files by the rules of kubectl."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Chooses the proxy for an API server as kubectl does, and opens sockets through it."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 import ssl

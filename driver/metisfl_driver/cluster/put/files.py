@@ -1,7 +1,5 @@
 """Lists the files to send, and reads them in batches of bounded size."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import stat

@@ -1,7 +1,5 @@
 """The Job that receives the files: its node and its manifest. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import math

@@ -1,7 +1,5 @@
 """Starts the Job, sends the files to its pod, and removes the Job."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress

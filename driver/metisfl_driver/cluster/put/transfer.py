@@ -1,7 +1,5 @@
 """The sender's side of a connection to the receiver."""
 
-from __future__ import annotations
-
 import errno
 import json
 import socket

@@ -1,7 +1,5 @@
 """The addresses at which sites and web pages reach the controller of a local run. A resumed run keeps them."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

@@ -3,8 +3,6 @@
 Learners enforce the budget. Reading it first lets a command refuse before it has changed the folder.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, suppress
 from pathlib import Path

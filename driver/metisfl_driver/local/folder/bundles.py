@@ -1,7 +1,5 @@
 """Bundles for the external groups of a local run, for which `metisfl run` starts no learners."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from metisfl.spec import Federation

@@ -5,8 +5,6 @@ tls/controller/    ca.crt, tls.crt, tls.key, issuer.crt, issuer.key
 tls/group:<name>/  ca.crt, tls.crt, tls.key: the bootstrap certificate of the group's learners
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Records the settings that change when a run is continued. The run's Federation file only has the latest ones."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from contextlib import closing

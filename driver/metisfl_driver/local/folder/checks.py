@@ -1,7 +1,5 @@
 """Checks whether a run may start or continue in a folder. Nothing here changes the folder."""
 
-from __future__ import annotations
-
 import shlex
 
 from metisfl.api import FederationState

@@ -1,7 +1,5 @@
 """How the run in a folder has ended, and whether `--resume` continues it."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The file that marks a folder as the folder of a run. Only one run can create it."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path

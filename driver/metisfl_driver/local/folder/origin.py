@@ -1,7 +1,5 @@
 """Records how a run was started, so that `metisfl resume` can continue it from any folder."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Self

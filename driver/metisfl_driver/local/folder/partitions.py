@@ -1,7 +1,5 @@
 """Keeps the partitions of a local run's learners when it is resumed, as the operator does in a cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Writes the files that a run needs in its folder before its processes start."""
 
-from __future__ import annotations
-
 import secrets
 import shutil
 import time

@@ -1,7 +1,5 @@
 """The output folder of a run, and where each file is in it. `preparation` writes the files that a run starts with."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Mapping, Sequence

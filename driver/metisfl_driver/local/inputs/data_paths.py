@@ -1,7 +1,5 @@
 """Parameters that name files next to the Federation file, for learners that run in another folder."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`spec.initialModel` on one machine: files next to the Federation file, and models of earlier runs."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from pathlib import Path
 

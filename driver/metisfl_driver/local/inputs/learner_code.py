@@ -1,7 +1,5 @@
 """Makes a learner class of the running program, such as a notebook, available to learner processes."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import io

@@ -1,7 +1,5 @@
 """`metisfl run --mock`: a federation whose learners all run here, on invented rows, and the marks on its outputs."""
 
-from __future__ import annotations
-
 import csv
 import io
 import math

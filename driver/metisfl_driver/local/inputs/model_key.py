@@ -1,7 +1,5 @@
 """The model key of a local run whose models are encrypted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from metisfl.encryption.keys import ModelKey, ModelKeyError

@@ -1,7 +1,5 @@
 """The seed of a run on this machine whose spec sets none."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

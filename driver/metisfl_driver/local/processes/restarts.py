@@ -1,7 +1,5 @@
 """Decides what to do when a process of a run ends. Pure. In a cluster, the kubelet makes the same decisions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.backoff import Backoff

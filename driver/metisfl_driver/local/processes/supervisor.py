@@ -1,7 +1,5 @@
 """Starts the processes of a run, and restarts them if they exit."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass

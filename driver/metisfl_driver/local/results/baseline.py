@@ -1,7 +1,5 @@
 """What a model achieves that ignores its inputs. A metric means little without this reference. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Compares finished runs by their summaries. Runs that differ only in their seeds are combined."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections import Counter

@@ -1,7 +1,5 @@
 """Says which sites would have done better alone."""
 
-from __future__ import annotations
-
 from metisfl.api.documents import ValidationRow
 from metisfl.display.intervals import verdict
 from metisfl.sites.gains import paired_gains

@@ -1,7 +1,5 @@
 """Combines runs that have each left another site out of the training, and made it an evaluator."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The paragraph on the method for a paper, from what the run has really done. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import metisfl

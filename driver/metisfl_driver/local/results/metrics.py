@@ -1,7 +1,5 @@
 """All metrics of a run, by the round whose model they describe. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from itertools import chain

@@ -1,7 +1,5 @@
 """The result of a run."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass

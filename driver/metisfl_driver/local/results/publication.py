@@ -1,7 +1,5 @@
 """Writes the folder `publication` on this machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from metisfl.api.warnings import WarningReason

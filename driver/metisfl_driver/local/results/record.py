@@ -1,7 +1,5 @@
 """The record of a run, which is stored as summary.json and from which the report is made."""
 
-from __future__ import annotations
-
 import platform
 from codecs import BOM_UTF8
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """report.html: the web page with the data of a finished run."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from metisfl.api.changes import ChangesDocument, RunDocument, head, summaries

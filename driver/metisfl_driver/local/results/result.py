@@ -1,7 +1,5 @@
 """The result of `metisfl.run`."""
 
-from __future__ import annotations
-
 import html
 import io
 import math

@@ -1,7 +1,5 @@
 """The comparison of runs as one table, with a row for each group of runs that differ only in their seeds. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence

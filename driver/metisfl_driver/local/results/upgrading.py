@@ -4,8 +4,6 @@ A result of this release stays as it is. So do the results of analyses, because 
 `metisfl_reports.publication.corrections` corrects them for people.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ A rehearsal cannot see how that function reacts to a trained model. So the move 
 and the evaluator reports what it really does.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable
 from numbers import Real

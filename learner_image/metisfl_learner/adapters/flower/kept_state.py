@@ -1,7 +1,5 @@
 """Stores a Flower client's `context.state` from one task to the next."""
 
-from __future__ import annotations
-
 import numpy as np
 from flwr.app import ConfigRecord, RecordDict
 from flwr.common.serde import recorddict_from_proto, recorddict_to_proto

@@ -1,7 +1,5 @@
 """Stores the attributes of a Flower strategy, so that a server that is started again goes on where it was."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import pickle

@@ -1,7 +1,5 @@
 """A learner around a client of Flower."""
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress

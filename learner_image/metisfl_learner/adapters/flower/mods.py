@@ -1,7 +1,5 @@
 """Refuses the mods that only work together with Flower's server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from inspect import getclosurevars, isfunction
 

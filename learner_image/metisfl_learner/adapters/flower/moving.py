@@ -1,7 +1,5 @@
 """Works out the Federation that trains as a Flower app does."""
 
-from __future__ import annotations
-
 import inspect
 import math
 from collections.abc import Mapping

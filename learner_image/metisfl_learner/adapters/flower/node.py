@@ -1,7 +1,5 @@
 """Runs a ClientApp as one of Flower's nodes would."""
 
-from __future__ import annotations
-
 import time
 import zlib
 from collections import ChainMap

@@ -1,7 +1,5 @@
 """The mappings in which a Flower client gets its settings. They report what it reads."""
 
-from __future__ import annotations
-
 import sys
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Notices when a moved app can write to the folder that it was moved from."""
 
-from __future__ import annotations
-
 import os
 from functools import cache
 from pathlib import Path

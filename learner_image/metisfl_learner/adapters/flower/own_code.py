@@ -1,7 +1,5 @@
 """Decides what becomes of an app's own server code: it is run, has no effect, or is named as a difference."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

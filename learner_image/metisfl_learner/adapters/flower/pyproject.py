@@ -1,7 +1,5 @@
 """Finds and reads the pyproject.toml of a Flower app."""
 
-from __future__ import annotations
-
 import sys
 import tomllib
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """What the server of a Flower app sends to its clients."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

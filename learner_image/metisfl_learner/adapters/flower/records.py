@@ -5,9 +5,6 @@ that Flower's strategies use by default. Apps that are made of a `client_fn` cal
 names of their own for everything.
 """
 
-from __future__ import annotations
-
-import inspect
 import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -19,6 +16,7 @@ from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, Message
 from flwr.clientapp import ClientApp
 from flwr.common import Code
 
+from metisfl.user_code.signatures import signature_of
 from metisfl.wire.values import Values
 from metisfl_learner.adapters.common import sanitised
 from metisfl_learner.adapters.flower.values import further_records, layout_values
@@ -137,7 +135,7 @@ def records_of(app: ClientApp, functions: FunctionRecords) -> Records:
 def call_evaluate_fn(evaluate_fn: Callable[..., Any], round: int, weights: Weights) -> Mapping[str, Any]:
     """Return the metrics of a server's `evaluate_fn`. That of the older API is known by its third argument."""
     try:
-        inspect.signature(evaluate_fn).bind(round, weights)
+        signature_of(evaluate_fn).bind(round, weights)
     except TypeError:
         result = evaluate_fn(round, [array.copy() for array in weights.values()], {})
         return {} if result is None else {"loss": result[0], **result[1]}

@@ -6,8 +6,6 @@ counterpart is Flower's own class, or the rule that runs the app's strategy. Whe
 results, FedAvg takes its place, so that the remaining code is still tried.
 """
 
-from __future__ import annotations
-
 import copy
 import io
 import time

@@ -1,7 +1,5 @@
 """Hands the results of trainings to a strategy, in either of Flower's APIs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """An aggregation rule that runs the strategy of a Flower app. `metisfl new --from` writes a subclass of it."""
 
-from __future__ import annotations
-
 import pickle
 import zlib
 from collections.abc import Mapping, Sequence

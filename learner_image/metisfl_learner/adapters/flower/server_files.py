@@ -1,7 +1,5 @@
 """Finds the folders that a server creates or clears when it starts. Clients may keep their state in those."""
 
-from __future__ import annotations
-
 import io
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Asks a ServerApp what it would do, by running it against a grid that stops it at its first message."""
 
-from __future__ import annotations
-
 import dis
 import inspect
 import sys
@@ -23,6 +21,7 @@ from flwr.serverapp import ServerApp
 from flwr.serverapp.strategy import Strategy
 from flwr.supercore.task_identity import TaskIdentity
 
+from metisfl.user_code.signatures import signature_of
 from metisfl_learner.adapters.flower.recorded_server import RecordedServer
 from metisfl_learner.adapters.flower.records import arrays_of
 from metisfl_learner.adapters.flower.weights import by_name, is_close
@@ -215,7 +214,7 @@ class _Grid:
             methods = (vars(base)["start"] for base in type(strategy).__mro__ if "start" in vars(base))
             start = next(method for method in methods if inspect.unwrap(method).__code__ is frame.f_code)
             given = arguments | {"evaluate_fn": evaluate_fn, "should_stop": None}
-            start(**{name: given[name] for name in inspect.signature(start).parameters if name in given})
+            start(**{name: given[name] for name in signature_of(start).parameters if name in given})
 
         weights = by_name(arrays)
         return ProbedServer(

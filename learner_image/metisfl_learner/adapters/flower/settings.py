@@ -4,8 +4,6 @@ A setting has the app's value, unless `spec.training` sets it, unless a paramete
 hyphens and underscores are the same setting, and so are "lr" and "learning-rate".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Literal

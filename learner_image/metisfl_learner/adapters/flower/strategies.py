@@ -1,7 +1,5 @@
 """Translates a Flower strategy to fields of a Federation, and finds what the translation leaves out."""
 
-from __future__ import annotations
-
 import copy
 import inspect
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ client, and a metric that is not a number on its way back. Bytes for the config 
 shape (1, length), because a flat array becomes a list. A reply's list of texts or bytes is JSON in such an array.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from numbers import Real

@@ -1,7 +1,5 @@
 """A client's model as named arrays."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

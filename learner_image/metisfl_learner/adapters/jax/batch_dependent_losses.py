@@ -3,8 +3,6 @@
 The gradient of a weighted mean over examples is a combination of the gradients of single examples.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import jax

@@ -1,7 +1,5 @@
 """Chooses the device on which a JAX model is trained, and reports it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The metrics of a model on held-out examples."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping

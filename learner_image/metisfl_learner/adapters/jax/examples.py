@@ -1,7 +1,5 @@
 """A learner's examples, as arrays with one row for each."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

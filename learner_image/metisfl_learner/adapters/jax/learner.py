@@ -1,7 +1,5 @@
 """A learner around a loss function of JAX."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Loads the global model once for an evaluation and for the training that follows it."""
 
-from __future__ import annotations
-
 import jax
 
 from metisfl.wire.frames import array_checksum

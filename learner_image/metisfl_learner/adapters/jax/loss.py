@@ -1,13 +1,11 @@
 """Calls the user's loss, which has one of several signatures."""
 
-from __future__ import annotations
-
-import inspect
 from collections.abc import Callable
 from typing import Any
 
 import jax
 
+from metisfl.user_code.signatures import signature_of
 from metisfl_learner.adapters.jax.examples import Examples
 from metisfl_learner.adapters.jax.weights import Tree
 
@@ -17,7 +15,7 @@ class JaxLoss:
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
-        self._takes_rng = "rng" in inspect.signature(function).parameters
+        self._takes_rng = "rng" in signature_of(function).parameters
 
     def __call__(self, params: Tree, state: Tree, batch: Examples, key: Any) -> tuple[Any, Tree]:
         rng = {"rng": key} if self._takes_rng else {}

@@ -1,7 +1,5 @@
 """Pooled metrics from the user's function `predict`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The steps of DP-SGD: gradients that are clipped for each example or person, added up, and given noise."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """One step of training, as a pure function that JAX compiles."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import jax

@@ -3,8 +3,6 @@
 Random state, such as the key and the counter of `nnx.Dropout`, is not part of the model: it stays at the learner.
 """
 
-from __future__ import annotations
-
 import warnings
 from typing import Any
 

@@ -4,8 +4,6 @@
 are, all rounds would have the same order, and a task with few steps would never reach the other examples.
 """
 
-from __future__ import annotations
-
 import copy
 import sys
 from collections import deque

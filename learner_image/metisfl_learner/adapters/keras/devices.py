@@ -1,7 +1,5 @@
 """Where a Keras model is. Its backend has chosen that when the model was built."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Divides a task into calls of `fit`, so that the epochs of all tasks are those of one long training."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -1,7 +1,5 @@
 """How many examples of arrays a Keras model evaluates at once."""
 
-from __future__ import annotations
-
 import math
 
 import keras

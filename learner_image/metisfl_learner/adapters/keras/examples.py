@@ -1,7 +1,5 @@
 """Counts and iterates over the kinds of examples that Keras's `fit` and `evaluate` accept."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, NamedTuple

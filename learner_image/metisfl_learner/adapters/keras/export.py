@@ -1,7 +1,5 @@
 """Writes a model as a .keras file, loads that again, and compares it with the model."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any

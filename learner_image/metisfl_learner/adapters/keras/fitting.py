@@ -1,7 +1,5 @@
 """Runs a task with `fit`, and keeps the epoch and the learning rate for the next task."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

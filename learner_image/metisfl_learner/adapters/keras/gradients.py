@@ -1,7 +1,5 @@
 """Adds FedProx's proximal term and SCAFFOLD's correction to the steps of a compiled Keras model."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A learner around a compiled model of Keras."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Converts Keras's metrics to numbers by name, and detects an accuracy that does not fit the problem."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The input names of a Keras model and its examples: see `metisfl.wire.input_names`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import keras

@@ -1,7 +1,5 @@
 """The variables of a Keras optimiser, from one task to the next."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Pooled metrics from a model's predictions. Its loss tells how outputs become classes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ Keras averages a batch's loss over the targets that count, but weights the batch
 depends on the batch size.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A Keras model's weights as named arrays, and back."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

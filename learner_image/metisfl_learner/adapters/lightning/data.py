@@ -1,7 +1,5 @@
 """Data from Lightning's hooks, and a task's batches in the form that a Trainer takes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

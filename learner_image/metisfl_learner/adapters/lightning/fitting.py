@@ -1,7 +1,5 @@
 """The hooks that make `Trainer.fit` perform one task."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any

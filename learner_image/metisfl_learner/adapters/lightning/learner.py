@@ -1,7 +1,5 @@
 """A learner around a LightningModule."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Pooled metrics from what validation_step() returns."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 Lightning's own checkpoints are not used, because they also contain the model and are loaded with pickle.
 """
 
-from __future__ import annotations
-
 import io
 from collections import Counter
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 A scheduler's state contains its settings, such as its length. Loading it would undo the user's changes.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any

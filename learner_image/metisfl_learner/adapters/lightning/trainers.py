@@ -1,7 +1,5 @@
 """Creates a Trainer for each task."""
 
-from __future__ import annotations
-
 import importlib
 import logging
 import sys

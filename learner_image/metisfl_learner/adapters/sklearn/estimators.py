@@ -5,8 +5,6 @@ Two kinds of estimators can be averaged. Most have weights, such as `coef_`. Nai
 instead of means, so that averaging gives every example the same weight, whichever learner has it.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterator
 from typing import Any

@@ -3,8 +3,6 @@
 Every site receives version 0, and secure aggregation does not mask it, so it must not reveal a single row.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A learner around an estimator of scikit-learn."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The input names of an estimator or a pipeline: see `metisfl.wire.input_names`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -4,8 +4,6 @@ The gradient of a row x is e xᵀ, where e is the derivative of its loss by its 
 clipped sum of a batch is one product of matrices. Penalties do not depend on the examples, and follow the noise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

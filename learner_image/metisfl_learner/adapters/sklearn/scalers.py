@@ -1,7 +1,5 @@
 """Handles a pipeline's scalers, which are fitted at one site and sent with the model so that all sites use them."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Training of linear models that have no `partial_fit`. They continue from the global model with `warm_start`."""
 
-from __future__ import annotations
-
 import warnings
 from typing import Any
 

@@ -1,7 +1,5 @@
 """BatchNorm layers: which are frozen, which tensors they have, and the batches that they cannot normalise."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 

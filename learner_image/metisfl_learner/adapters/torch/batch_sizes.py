@@ -1,7 +1,5 @@
 """How many examples the optimiser steps of a trainer have, which a site's policy may limit."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from torch.utils.data import BatchSampler

@@ -1,7 +1,5 @@
 """Turns tensors, data sets and DataLoaders into batches."""
 
-from __future__ import annotations
-
 import copy
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized

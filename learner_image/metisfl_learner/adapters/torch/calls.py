@@ -1,14 +1,12 @@
 """Calling a model with a batch, whatever the form of both."""
 
-from __future__ import annotations
-
-import inspect
 from collections.abc import Mapping
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
+from metisfl.user_code.signatures import signature_of
 from metisfl_learner.adapters.torch.tensors.wrappers import unwrapped
 from metisfl_learner.checks.example_sets.description import TARGETS
 
@@ -100,7 +98,7 @@ def _advice_without_targets(batch: Mapping[str, Any]) -> str:
 
 def _forward_argument_names(model: nn.Module) -> set[str] | None:
     """Return the names that forward() takes; None if it takes any."""
-    parameters = inspect.signature(unwrapped(model).forward).parameters.values()
+    parameters = signature_of(unwrapped(model).forward).parameters.values()
     if any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters):
         return None
     return {parameter.name for parameter in parameters}

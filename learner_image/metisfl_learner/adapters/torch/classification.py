@@ -4,8 +4,6 @@ Shapes do not tell that. A function may transpose or shift its arguments, and on
 or the value of a regression. The arguments of its call to one of PyTorch's classification losses are unambiguous.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -4,8 +4,6 @@ No other loss is chosen automatically. Binary classification and regression have
 by the values of their targets could decide differently.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from torch import Tensor, nn

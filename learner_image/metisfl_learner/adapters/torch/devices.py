@@ -1,7 +1,5 @@
 """Where a model is trained."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import torch

@@ -1,7 +1,5 @@
 """The memory that one example needs, which limits the size of an evaluation's batches."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any

@@ -1,8 +1,6 @@
 """Writes a module in its usual format: a folder of Transformers or PEFT, or else a state dict. Each is loaded again as
 its users will load it, and compared with the module."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Mapping
 from functools import partial

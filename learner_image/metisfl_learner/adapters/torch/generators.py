@@ -1,7 +1,5 @@
 """PyTorch's random numbers on the CPU and on a model's devices."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 

@@ -6,8 +6,6 @@ that its gradient has anyway. That error is estimated from the difference betwee
 hardly changes the model, and it is not differential privacy.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Iterable, Iterator, Sequence

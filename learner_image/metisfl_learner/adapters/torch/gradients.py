@@ -1,7 +1,5 @@
 """Adds FedProx's proximal term to the gradients of each step, and SCAFFOLD's correction to the weights."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any

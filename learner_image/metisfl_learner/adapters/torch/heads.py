@@ -1,7 +1,5 @@
 """Trains the linear head of a pretrained network on features that each site computes once."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """An optimiser's state, such as Adam's moments, from one task to the next."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Labels of tokens, of which some are ignored."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

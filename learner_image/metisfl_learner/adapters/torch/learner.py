@@ -1,7 +1,5 @@
 """A learner around a module of PyTorch."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The loss of a batch, from what the model returned."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Means over batches that differ in their number of examples, tokens or class weights."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Prepares a model with adapters of PEFT, such as LoRA, so that merging them into the base loses nothing."""
 
-from __future__ import annotations
-
 import copy
 import warnings
 from collections.abc import Mapping

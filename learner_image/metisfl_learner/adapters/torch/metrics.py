@@ -1,7 +1,5 @@
 """Metrics of all held-out examples at once, which means over batches cannot give."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

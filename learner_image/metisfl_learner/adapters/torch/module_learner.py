@@ -1,7 +1,5 @@
 """What the learners for PyTorch and Lightning share: a module's tensors, and its data."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path

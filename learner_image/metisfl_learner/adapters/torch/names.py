@@ -1,7 +1,5 @@
 """The input names of a torch module and its examples: see `metisfl.wire.input_names`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Any
 

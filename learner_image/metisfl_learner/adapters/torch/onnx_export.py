@@ -1,7 +1,5 @@
 """Converts a predictor to ONNX with PyTorch's exporter."""
 
-from __future__ import annotations
-
 import io
 import logging
 import warnings

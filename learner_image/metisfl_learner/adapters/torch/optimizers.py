@@ -1,7 +1,5 @@
 """Local optimisers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """Adds the predictions of a batch to the sums of pooled metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

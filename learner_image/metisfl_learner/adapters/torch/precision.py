@@ -1,7 +1,5 @@
 """Training with float16: checkpoints that were saved in it, and the loss scale of mixed precision."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from itertools import chain

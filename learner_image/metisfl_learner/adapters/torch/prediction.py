@@ -1,7 +1,5 @@
 """Predicts with a trained PyTorch module."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

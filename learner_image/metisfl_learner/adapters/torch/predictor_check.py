@@ -1,7 +1,5 @@
 """Compares a predictor's answers for a few held-out examples with what a TorchLearner has scored for them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice

@@ -5,8 +5,6 @@ of `metisfl new --pretrained` therefore records how its tensors become a checkpo
 `checkpoint_names` of its network.
 """
 
-from __future__ import annotations
-
 import copy
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Observes which memory `torch.save` writes, through PyTorch's hook for naming the device of a storage."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from functools import cache

@@ -1,7 +1,5 @@
 """Learning rates that change over the rounds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """Adds PyTorch's types to `metisfl_learner.state.snapshots`."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import torch

@@ -1,7 +1,5 @@
 """The steps of a local optimiser in one task."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

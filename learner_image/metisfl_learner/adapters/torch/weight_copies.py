@@ -7,8 +7,6 @@ Replacing the copies by the new weights would be wrong for optimisers such as MA
 PyTorch does not mark these entries of `optimizer.state`. They are recognised by their names or by their values.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -4,8 +4,6 @@ As a frozen tensor, the tokenizer reaches each site through the controller, and 
 neither training nor prediction needs a download, and a model cannot be used with another tokenizer by mistake.
 """
 
-from __future__ import annotations
-
 import json
 import lzma
 from collections.abc import Mapping, Sequence

@@ -1,8 +1,5 @@
 """A learner around a model of Hugging Face Transformers."""
 
-from __future__ import annotations
-
-import inspect
 from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
@@ -12,6 +9,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils.data import Dataset
 
+from metisfl.user_code.signatures import signature_of
 from metisfl_learner.adapters.found_names import tokenizer_in
 from metisfl_learner.adapters.torch import TorchLearner, pooling
 from metisfl_learner.adapters.torch.classification import binary_accuracy, label_accuracy
@@ -73,7 +71,7 @@ class TransformersLearner(TorchLearner):
 
         unwrapped_model = unwrapped(model)
         base_model = unwrapped_model.get_base_model() if hasattr(unwrapped_model, "get_base_model") else unwrapped_model
-        self._columns = {*inspect.signature(base_model.forward).parameters, *TARGETS}
+        self._columns = {*signature_of(base_model.forward).parameters, *TARGETS}
         self._base_model = base_model
 
         collator = options.pop("collate", collator) or _default_collator(base_model, context)
@@ -135,7 +133,7 @@ def _default_collator(model: Any, context: LearnerContext) -> Collator:
     In private training, it also pads single texts, provided that padding does not change the model's result.
     """
     pad_token = getattr(model.config, "pad_token_id", None)
-    takes_mask = MASK in inspect.signature(model.forward).parameters
+    takes_mask = MASK in signature_of(model.forward).parameters
     # A classifier without a padding token reads the last position, so padding would change its result.
     allows_padding = takes_mask and (pad_token is not None or _can_generate(model))
     if context.private_training and allows_padding:

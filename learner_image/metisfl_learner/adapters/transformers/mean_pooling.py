@@ -4,8 +4,6 @@ The library's classifiers read only the first token. One more block gives that t
 queries and keys averages all tokens. So `pipeline` loads the export without any code of ours.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """Batches of texts of different lengths."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 

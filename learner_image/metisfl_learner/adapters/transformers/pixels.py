@@ -5,8 +5,6 @@ sites with and without torchvision. It resizes the whole image where a processor
 edge stays visible.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

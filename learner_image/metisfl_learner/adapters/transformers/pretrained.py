@@ -4,8 +4,6 @@ Transformers loads the network and its image processor. What a project needs to 
 so nothing here depends on the family of the network.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Callable, Collection

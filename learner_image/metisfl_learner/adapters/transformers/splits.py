@@ -1,7 +1,5 @@
 """Chooses the training examples and the held-out examples of a data set."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 A comparison stops the learner by raising FaultError.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

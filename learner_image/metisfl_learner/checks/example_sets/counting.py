@@ -9,8 +9,6 @@ label for each row, of which only the last is shorter. Other batches look like s
 DataLoader counts as that loader.
 """
 
-from __future__ import annotations
-
 import copy
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized

@@ -1,7 +1,5 @@
 """The number, classes and fingerprints of a learner's examples."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

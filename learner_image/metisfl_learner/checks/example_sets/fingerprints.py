@@ -8,8 +8,6 @@ The sample is read twice with fixed seeds, so that random augmentation does not 
 differ, the data set gets no fingerprints.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import sys

@@ -1,7 +1,5 @@
 """Recognises the forms of data sets and batches, without importing a framework."""
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sized

@@ -1,7 +1,5 @@
 """Compares a learner's examples with descriptions in files. A file that cannot be used never stops the learner."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -7,8 +7,6 @@ consecutive examples. A new random split gives the examples other neighbours, an
 Examples that were reordered, or replaced at both ends of a set, also have other trends, and so look like a new split.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ A Federation with `spec.parent` needs no queue, because its pods count in its pa
 label is removed runs at once outside of the quota, or stops if a queue is required.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace

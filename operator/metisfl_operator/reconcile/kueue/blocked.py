@@ -4,8 +4,6 @@ A waiting federation whose spec becomes invalid leaves the queue. A running one 
 suspended.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from metisfl.spec.status import ConditionStatus, ConditionType

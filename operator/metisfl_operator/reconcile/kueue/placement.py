@@ -1,7 +1,5 @@
 """Puts what Kueue has assigned into a federation's objects. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field

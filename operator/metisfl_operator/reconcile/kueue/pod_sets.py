@@ -4,8 +4,6 @@ The sets are `controller`, `learners-GROUP`, and `aggregators-GROUP-LEVEL`. Thos
 pods of all federations behind them. External groups have none.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from metisfl.federation.groups import AGGREGATORS, LEARNERS, groups_of

@@ -4,8 +4,6 @@ The quota does not count pods that stop because their Federation or its Workload
 terminating a minute after their grace period.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from metisfl.spec import KIND

@@ -1,7 +1,5 @@
 """Kueue's Workload (v1beta2): how it is built, what its status means, and what its owner writes there. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

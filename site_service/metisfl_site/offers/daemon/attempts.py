@@ -1,7 +1,5 @@
 """Decides when a service starts a failed process again, and when it gives up."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 

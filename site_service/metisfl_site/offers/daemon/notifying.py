@@ -1,7 +1,5 @@
 """Runs the command in `spec.notify`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

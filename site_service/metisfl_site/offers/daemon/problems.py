@@ -4,8 +4,6 @@ These events do not pass through the journal, because a damaged journal and a fu
 only the subject of a problem, because its message can quote site.yaml or an offer.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The process of a site's or a coordinator's service: its log, its signals and its lock."""
 
-from __future__ import annotations
-
 import logging
 import signal
 import threading

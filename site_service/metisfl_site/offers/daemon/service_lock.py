@@ -1,7 +1,5 @@
 """The lock that a site's or a coordinator's service holds in its folder."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The code in an offer: a project's archive (`metisfl_driver.submission.objects`) that a steward can read in full."""
 
-from __future__ import annotations
-
 import io
 import json
 import shutil

@@ -7,8 +7,6 @@ SITE/NAME.offer     such an offer, by the study's name
 SITE/waits          the site's studies that wait for other sites
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -4,8 +4,6 @@ The signing key acts as a certificate authority. No certificate can be mistaken 
 with its format line.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 

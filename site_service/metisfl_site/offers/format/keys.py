@@ -1,7 +1,5 @@
 """The coordinator's signing key, in the formats of `ssh-keygen -t ed25519`, and a site's key and public file."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from pathlib import Path

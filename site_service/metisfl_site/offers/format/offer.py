@@ -6,8 +6,6 @@
 The AES key is HKDF-SHA256 of the X25519 secret and the header. It is used once, so the nonce is constant.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """What a study says about itself, in annotations of its Federation. The digest of an offer covers it."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import StringConstraints, ValidationError

@@ -4,8 +4,6 @@ Code that finds columns by their positions would go on with the wrong ones, and 
 held out. The cause is an edit of the policy's `table.columns`, or an upgrade from a release that made no copies.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from pydantic import ValidationError

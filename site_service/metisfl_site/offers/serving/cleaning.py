@@ -1,7 +1,5 @@
 """Removes the files of studies that are over, and keeps what shows what they did."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
 

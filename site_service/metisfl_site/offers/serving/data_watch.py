@@ -4,8 +4,6 @@ A change is found by size, modification time and inode. A new export with the sa
 data of up to 1 GiB and 10,000 files.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import os

@@ -1,7 +1,5 @@
 """The `metisfl join` of one study: how it is started, stopped, and what its end means."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Prepares the folder of a study for `metisfl predict` and `metisfl evaluate`."""
 
-from __future__ import annotations
-
 from metisfl.host.files import write_private
 from metisfl.project.model_code import keep_code
 from metisfl.sites.outcome import CODE_FILE, CONFINEMENT_FILE, MODEL_FILE, PYTHON_FILE, has_model

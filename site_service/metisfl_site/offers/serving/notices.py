@@ -1,7 +1,5 @@
 """Gives the journal's events to the command in `spec.notify`: in order, and each at least once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """`metisfl site serve`: polls the inbox, and keeps one learner running for each approved study."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

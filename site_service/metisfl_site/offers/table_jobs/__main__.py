@@ -3,8 +3,6 @@
 A large table takes long, but keeps the processor busy. A job whose file system does not answer uses no processor time.
 """
 
-from __future__ import annotations
-
 import os
 import runpy
 import sys

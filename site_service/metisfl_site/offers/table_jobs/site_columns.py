@@ -4,8 +4,6 @@ Standard input: JSON with the site's `parameters` and its `policy`.
 Standard output: a `metisfl_site.offers.description.Table` as JSON, or a string that says why there is none.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -3,8 +3,6 @@
 Standard input: JSON with the arguments of `copy_columns`. Standard output: its result as JSON.
 """
 
-from __future__ import annotations
-
 import csv
 import gzip
 import json

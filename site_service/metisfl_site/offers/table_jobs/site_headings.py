@@ -3,8 +3,6 @@
 Standard input: JSON with the arguments of `locate`. Standard output: its result as JSON.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import defaultdict

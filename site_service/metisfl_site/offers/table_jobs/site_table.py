@@ -6,8 +6,6 @@ Standard output: a JSON list of the problems, each without and with what it quot
 `true` as a third item.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence

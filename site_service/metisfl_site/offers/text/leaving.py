@@ -4,8 +4,6 @@
 describes it both in plain words and in detail. What really leaves is decided by `metisfl_learner.privacy.gate`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 

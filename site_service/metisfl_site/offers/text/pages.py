@@ -4,8 +4,6 @@ Markup is only made by `_tag`, which escapes all that it has not made itself. Th
 They quote no message of a learner and no cell of a table.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """All that a steward reads about one study before deciding, and its form for a terminal."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

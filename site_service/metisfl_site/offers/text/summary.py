@@ -1,7 +1,5 @@
 """An offer in plain words, for `metisfl site show`. Pure. Every line must pass through `escaped`."""
 
-from __future__ import annotations
-
 import difflib
 import re
 import shlex

@@ -6,8 +6,6 @@
 The list includes what `intended_changes.yaml` accepts. The exit status is 1 unless it is empty.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compares what two releases have shown to programs. Every old key must keep its type, its value and its order."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -4,8 +4,6 @@ It runs in an empty folder, apart from `policies.json`. Except for the operator'
 only public names.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Runs `jobs` with the code of a release, or with today's."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Starts a release's programs by their documented commands and variables, without the time for imports."""
 
-from __future__ import annotations
-
 import gc
 import json
 import multiprocessing

@@ -1,7 +1,5 @@
 """The data and the federations of the compared jobs. They use only fields that 0.7.0 has."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

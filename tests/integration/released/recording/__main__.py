@@ -3,8 +3,6 @@
 python -m tests.integration.released.recording
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Records runs, sweeps and projects on one machine."""
 
-from __future__ import annotations
-
 import shutil
 
 from tests.integration.released.archives import ROUNDS, RUN, STORED_ROUNDS, SWEEP, VERSIONS

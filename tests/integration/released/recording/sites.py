@@ -1,7 +1,5 @@
 """Records what sites store: a trial's analyses, and a site's offers."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Runs a command in the test's process."""
 
-from __future__ import annotations
-
 from click.testing import CliRunner, Result
 
 from metisfl_cli.main import main

@@ -1,7 +1,5 @@
 """Runs `metisfl new` on tables."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from click.testing import CliRunner

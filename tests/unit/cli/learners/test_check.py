@@ -1,7 +1,5 @@
 """`metisfl check`, as its users type it."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import sys

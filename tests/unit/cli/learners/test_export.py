@@ -1,7 +1,5 @@
 """`metisfl model export`, as its users type it."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """`metisfl new`, as its users type it. tests/integration/local/test_new.py runs what it writes."""
 
-from __future__ import annotations
-
 import runpy
 import sys
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """How a project of `metisfl new` holds out rows: by time, by person, or at random."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """`metisfl new --epsilon` writes a project that depends on public facts alone, and whose updates hide a row."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """`metisfl new` with a target that an input repeats, or that the sites spell differently."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

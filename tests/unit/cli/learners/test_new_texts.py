@@ -1,7 +1,5 @@
 """`metisfl new` uses free text only if the user asks for it, or if a table has no other input."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

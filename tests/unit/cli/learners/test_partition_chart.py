@@ -1,7 +1,5 @@
 """`metisfl partitions`: who has which data."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

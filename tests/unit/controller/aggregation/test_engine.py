@@ -1,7 +1,5 @@
 """The aggregation thread: order, errors, and that nothing a caller does can end it."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import weakref

@@ -1,7 +1,5 @@
 """The kernels that read Int4, against float64 NumPy, for any bytes that a learner could send."""
 
-from __future__ import annotations
-
 import platform
 import re
 

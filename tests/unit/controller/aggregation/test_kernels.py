@@ -1,7 +1,5 @@
 """The controller's codec kernels against the NumPy reference, the search for flaws, and the code that is generated."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

@@ -1,7 +1,5 @@
 """Whose memory models are: the plan under a budget, limits of cgroups, and arrays that are files."""
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

@@ -1,7 +1,5 @@
 """From `spec.aggregation` to a rule, to what is compiled for it, and to what it needs of the memory budget."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

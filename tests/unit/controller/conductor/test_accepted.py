@@ -1,7 +1,5 @@
 """The index of accepted results, against a search in a plain dictionary."""
 
-from __future__ import annotations
-
 import random
 
 from metisfl_controller.conductor.versions.accepted import AcceptedResults

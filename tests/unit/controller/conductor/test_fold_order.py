@@ -1,7 +1,5 @@
 """When uploads are given to the rule; in deterministic mode their order does not depend on when they come."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Codec Int4: the controller's held models together with the learners', through the messages of their downloads."""
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Which versions are kept as they travel, and which are read back."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Deliveries on their own: what is carried where, and what becomes of failures."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

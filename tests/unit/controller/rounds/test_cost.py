@@ -1,8 +1,6 @@
 """The work of the state machine for one event does not grow with the number of learners. Work is counted in executed
 lines, not in seconds."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Users' selection policies in the course of rounds, and the loading of users' classes."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import sys

@@ -1,7 +1,5 @@
 """Federated metrics: example-weighted means."""
 
-from __future__ import annotations
-
 import sys
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """With `evaluation.allLearners`, the learners that are not selected evaluate too."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Evaluators in the course of rounds, on fake time: they get every version and hold nobody up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Secure aggregation in the state machine: learners with real masks, on fake time, and faults at every step."""
 
-from __future__ import annotations
-
 import zlib
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The order of learners, on which selections and deterministic sums depend."""
 
-from __future__ import annotations
-
 import random
 from itertools import product
 

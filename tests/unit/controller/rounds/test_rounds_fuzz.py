@@ -1,7 +1,5 @@
 """Random misfortune against the state machine: what must hold whatever happens, and that patience always ends it."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field, replace
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Learners that are removed from the federation during a round, and added again, on fake time. Lines are Script's."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

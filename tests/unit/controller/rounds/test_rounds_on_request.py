@@ -1,7 +1,5 @@
 """The round state machine of an aggregator's controller. Lines are those of conftest's Script."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Selection in the course of rounds, on fake time. Lines are those of conftest's Script."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from fractions import Fraction
 from typing import Any

@@ -1,7 +1,5 @@
 """Users pause, resume and stop a run. Lines are those of conftest's Script."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Selection policies: sizes, fairness, chance that needs no memory, and power-of-choice against its definition."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """When a federation ends: each criterion against its definition, and in the course of rounds, also over restarts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

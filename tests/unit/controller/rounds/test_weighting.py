@@ -1,7 +1,5 @@
 """What an update counts for: the definitions, and the mean that comes of them against NumPy in float64."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

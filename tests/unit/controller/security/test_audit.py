@@ -1,7 +1,5 @@
 """The audit trail: what callers say about themselves stays on its line."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.logs import logger

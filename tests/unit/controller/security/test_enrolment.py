@@ -1,7 +1,5 @@
 """Enrolments that wait for the operator to announce their pod."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Who may have which certificate, as a table of decisions; and never two holders of one learner, whatever happens."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

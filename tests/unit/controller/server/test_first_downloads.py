@@ -1,7 +1,5 @@
 """Which download counts as the measurement of a learner's line."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

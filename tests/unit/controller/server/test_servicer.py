@@ -1,7 +1,5 @@
 """Calls of learners that lose their leases while they are answered."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any

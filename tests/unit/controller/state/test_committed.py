@@ -1,7 +1,5 @@
 """What a restarted controller knows of the rounds before it: for selection, and for the end."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import closing
 from pathlib import Path

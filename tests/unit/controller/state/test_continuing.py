@@ -1,7 +1,5 @@
 """A state directory whose run continues after its end, or with other code."""
 
-from __future__ import annotations
-
 import json
 import math
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Which shares of the data an archive says are taken, and which states of rules are in it."""
 
-from __future__ import annotations
-
 import io
 import json
 from contextlib import closing

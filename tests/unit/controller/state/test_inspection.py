@@ -1,7 +1,5 @@
 """A state directory of which a part is lost: the controller says so, and writes over nothing."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Callable

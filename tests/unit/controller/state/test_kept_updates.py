@@ -1,7 +1,5 @@
 """Updates that are kept: what the files hold, which are evicted, and what a bad disk does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Model files, with the safetensors library as the judge of what they hold."""
 
-from __future__ import annotations
-
 import hashlib
 import tracemalloc
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Learners, leases and shares of the data."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 from typing import Any

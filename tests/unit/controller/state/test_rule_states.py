@@ -1,7 +1,5 @@
 """What an aggregation rule keeps is stored with the version that it belongs to, or not at all."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Runs and learners that have split their tables by position keep that split."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The state directory: what survives a crash, and what is refused."""
 
-from __future__ import annotations
-
 import errno
 import signal
 import sqlite3

@@ -1,7 +1,5 @@
 """How the list of warnings counts rounds, and its limits."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.logs import logger

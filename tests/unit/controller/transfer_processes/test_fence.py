@@ -1,7 +1,5 @@
 """A slot to which another process may write is not freed, moved or resumed. The test plays that process."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The shared memory, the port, the chunks that a transfer process stores, and the advice to use such processes."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Who comes in when: scripted cases on fake time, and random histories that must never deadlock."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

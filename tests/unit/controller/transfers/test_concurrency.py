@@ -1,7 +1,5 @@
 """The number of uploads that arrive at once, on simulated links and time."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.wire.limits import CHUNK_BYTES

@@ -1,7 +1,5 @@
 """Uploads whose chunks are stored by a thread, which these tests hold back."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`spec.initialModel.url` against the usual behaviour of HTTP servers and proxies, on loopback."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Slots of uploads: memory is reused, uploads that are moved to files keep their bytes, and nothing is left behind."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import itertools

@@ -1,7 +1,5 @@
 """Downloads from any offset, and uploads that break, repeat and compete."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import AsyncIterator
 from contextlib import suppress

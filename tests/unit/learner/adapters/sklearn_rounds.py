@@ -1,7 +1,5 @@
 """Builds tasks for scikit-learn's learners, and averages their results."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

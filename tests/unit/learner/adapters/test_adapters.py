@@ -1,7 +1,5 @@
 """The training loops of the adapters, against loops written out by hand."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path

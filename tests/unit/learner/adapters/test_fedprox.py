@@ -1,7 +1,5 @@
 """FedProx's term, against the closed form of a quadratic loss: its minimum lies between the data's and the anchor."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """NumpyLearner's pooled metrics against scikit-learn."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from scipy.special import expit, softmax

@@ -1,7 +1,5 @@
 """What the module of a script sends, and what is refused because it would silently stay local."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from torch import nn

@@ -1,7 +1,5 @@
 """Which tensors of a module are sent, are frozen or stay with the learner."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """SklearnLearner against scikit-learn itself: alone it trains as an estimator does, and together as one on all data."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The sizes of a trainer's steps are those of the batches that its loader yields."""
 
-from __future__ import annotations
-
 import pytest
 from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, RandomSampler
 

@@ -1,7 +1,5 @@
 """The forms in which people have their data, each against a loop written out by hand."""
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Callable, Iterator
 from dataclasses import replace

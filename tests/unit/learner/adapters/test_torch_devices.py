@@ -1,7 +1,5 @@
 """Where TorchLearner computes. PyTorch's device `meta`, which has shapes and no values, stands for a GPU."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

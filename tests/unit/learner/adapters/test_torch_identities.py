@@ -1,7 +1,5 @@
 """Tensors are found by identity, so what trains is sent and the global model arrives, whatever their names are."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """TorchLearner avoids copies of the model, but never where the user's code could notice."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import ml_dtypes

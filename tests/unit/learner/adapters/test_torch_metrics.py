@@ -1,7 +1,5 @@
 """Losses and metrics of TorchLearner, against scikit-learn and formulas."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

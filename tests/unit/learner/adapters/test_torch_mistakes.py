@@ -1,7 +1,5 @@
 """What PyTorch users hand back by mistake is an error of their code, with the tensor's name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Layers whose weights depend on their mode are loaded and read in training mode."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

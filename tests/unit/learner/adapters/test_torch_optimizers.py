@@ -1,7 +1,5 @@
 """One learner that trains round after round does what one long training does."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

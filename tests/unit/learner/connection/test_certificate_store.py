@@ -1,7 +1,5 @@
 """A learner's certificate on disk, with a controller that is a function."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta

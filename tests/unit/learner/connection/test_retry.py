@@ -1,7 +1,5 @@
 """Delays between attempts, on a clock that the test moves."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl_learner.connection.retry import BACKOFF, Retries

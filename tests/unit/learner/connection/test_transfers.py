@@ -1,7 +1,5 @@
 """A download piece by piece: what is refused, and what is kept for the next attempt."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

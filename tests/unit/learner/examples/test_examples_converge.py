@@ -1,7 +1,5 @@
 """The examples reach their targets under FedAvg written out in NumPy, without any controller."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

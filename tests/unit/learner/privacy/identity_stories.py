@@ -1,7 +1,5 @@
 """A scripted controller, and sites that check identity keys."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Sites that mask small updates."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Identity keys as people make them, with ssh-keygen, and files that are something else."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

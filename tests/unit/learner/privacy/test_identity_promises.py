@@ -1,7 +1,5 @@
 """The promises of docs/privacy/masks.md, with a controller that tells sites different things and asks each."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import combinations
 from unittest.mock import Mock

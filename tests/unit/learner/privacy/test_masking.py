@@ -1,7 +1,5 @@
 """Learners mask their results: what is sent gives the weighted mean and nothing else, and is the same however often."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from unittest.mock import Mock

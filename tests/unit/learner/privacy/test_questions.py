@@ -1,7 +1,5 @@
 """A site's policy for the questions behind statistics."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

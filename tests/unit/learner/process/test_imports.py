@@ -1,7 +1,5 @@
 """What a learner process loads before it knows which framework its class wants."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """How many threads a learner's numerical libraries use, in a process of its own: the limits are the process's."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Which heartbeats wait for the next message, and for how long."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb

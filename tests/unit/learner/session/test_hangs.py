@@ -1,7 +1,5 @@
 """What is told of code that is slow or stands still, and how long it is given."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

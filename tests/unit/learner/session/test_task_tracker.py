@@ -1,7 +1,5 @@
 """What a learner decides on each task, without a connection."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Which warnings a learner keeps, and when it sends them."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.api import WarningDocument

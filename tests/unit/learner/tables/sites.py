@@ -1,7 +1,5 @@
 """Writes tables as sites have them, and reads them as a learner or the draft does."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

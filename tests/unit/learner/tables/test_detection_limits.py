@@ -1,7 +1,5 @@
 """Laboratory results such as <3 and >1000."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

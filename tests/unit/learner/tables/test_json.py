@@ -1,7 +1,5 @@
 """JSON Lines and arrays of records are tables."""
 
-from __future__ import annotations
-
 import gzip
 import json
 

@@ -1,7 +1,5 @@
 """A table that is read in pieces gives the same rows and the same errors as one that is read at once."""
 
-from __future__ import annotations
-
 import gzip
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Tables as people save them give the clean file's values, or an error that names the cause."""
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Callable
 from pathlib import Path

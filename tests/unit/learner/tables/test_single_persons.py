@@ -1,7 +1,5 @@
 """By default, neither a project's files nor a model show a single person by a rare value, a rare word or a text."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which rows of a table are held out."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Columns of free text become hashed words, and a site lets them be used only if its policy says so."""
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

@@ -1,7 +1,5 @@
 """`table.time` holds out the latest rows, and a site treats its date like any other choice of rows."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Files of texts are often tab-separated and never quoted, so a quotation mark at the beginning is part of the text."""
 
-from __future__ import annotations
-
 import pytest
 
 from metisfl.spec.table import ColumnSpec

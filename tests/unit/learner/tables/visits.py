@@ -1,7 +1,5 @@
 """A site with a table of visits, and the studies that declare it."""
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Early trainings without a connection: tensors that are statistics instead of weights, and the site's gate."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from sklearn.cluster import MiniBatchKMeans

@@ -1,7 +1,5 @@
 """What a learner's code returns is checked before it leaves the process."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A model that is trained on one learner's data alone, beside the federation's."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A learner's control variate against SCAFFOLD's formula, and what becomes of it when an upload does not count."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """What is uploaded: whole models bit for bit, differences within their codec's bound, and nothing lost with TopK."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from pathlib import Path

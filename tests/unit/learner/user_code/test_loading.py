@@ -1,7 +1,5 @@
 """An entrypoint that cannot be used says what is wrong with it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

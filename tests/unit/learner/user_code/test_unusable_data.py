@@ -1,7 +1,5 @@
 """A learner whose data is missing ends with a status of its own, and its entrypoint is not blamed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The learner's thread: one call at a time, whatever its callers do."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import traceback

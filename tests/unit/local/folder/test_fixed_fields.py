@@ -1,7 +1,5 @@
 """Fixed fields keep their values when a run is resumed, a controller starts again, or an archive is continued."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 

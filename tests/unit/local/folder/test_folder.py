@@ -1,7 +1,5 @@
 """Which folders a run may write to."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import json

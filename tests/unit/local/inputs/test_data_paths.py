@@ -1,7 +1,5 @@
 """Parameters that name files beside the Federation file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

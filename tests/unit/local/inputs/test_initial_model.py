@@ -1,7 +1,5 @@
 """Where `metisfl run` finds the model that a federation begins with."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

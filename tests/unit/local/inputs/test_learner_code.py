@@ -1,7 +1,5 @@
 """A class of a script in another process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`metisfl compare`."""
 
-from __future__ import annotations
-
 import json
 import re
 import statistics

@@ -1,7 +1,5 @@
 """Metrics by evaluators beside the learners' own: in words, and on the terminal."""
 
-from __future__ import annotations
-
 import io
 from datetime import timedelta
 from pathlib import Path

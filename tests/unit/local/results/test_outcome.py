@@ -1,7 +1,5 @@
 """What a run tells at its end."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What `metisfl.run` returns."""
 
-from __future__ import annotations
-
 import math
 import sys
 from datetime import UTC, datetime, timedelta

@@ -4,8 +4,6 @@ The table of learners, the summary and the warning ExamplesLeftOut all come from
 missing, only whether the selection has passed it over.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Mapping, Set

@@ -5,8 +5,6 @@ noise and overfitting also raise the loss of a useful model. A ruined classifier
 loss is no higher than at the start. The training loss distinguishes it from a model that has overfitted.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass

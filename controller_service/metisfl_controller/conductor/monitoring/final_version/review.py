@@ -1,7 +1,5 @@
 """Finds out whether the run's result has diverged."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.api.warnings import WarningReason

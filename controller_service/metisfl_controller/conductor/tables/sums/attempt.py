@@ -1,7 +1,5 @@
 """One attempt at a sum: collects the learners' values, and removes their masks (`metisfl.secure_aggregation`)."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable, Mapping, Set

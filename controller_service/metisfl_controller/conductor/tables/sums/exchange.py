@@ -1,7 +1,5 @@
 """The exchange of keys and shares for one masked sum (`metisfl.secure_aggregation`)."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping, Set
 from functools import cached_property

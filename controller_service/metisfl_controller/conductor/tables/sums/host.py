@@ -1,7 +1,5 @@
 """What statistics and analyses have in common: the learners' Sums calls, and the requests of a group's aggregator."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Set

@@ -1,7 +1,5 @@
 """Decides who takes part in a sum and when it is repeated, and keeps its total across restarts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Set
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The learners' open Sums calls."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Set
 from contextlib import suppress

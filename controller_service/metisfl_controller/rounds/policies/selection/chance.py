@@ -1,7 +1,5 @@
 """Random numbers that only depend on a seed, the round and the learner's name, so that no state is needed."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 

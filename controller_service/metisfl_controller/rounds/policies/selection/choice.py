@@ -1,7 +1,5 @@
 """Creates the selection policy in a spec."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Selects with the user's subclass of `metisfl.extensions.Selection`, and checks its result."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

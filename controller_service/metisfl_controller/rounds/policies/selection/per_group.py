@@ -1,7 +1,5 @@
 """Selects the same number of learners from each group, whatever its size."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Selects each ready learner by itself with one probability, in secret (McMahan et al. 2018, arXiv 1710.06963)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar

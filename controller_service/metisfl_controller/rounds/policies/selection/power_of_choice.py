@@ -9,8 +9,6 @@ the draw remains. Values are those of the last report, however old, which is the
 anything for a round in which it is not selected.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

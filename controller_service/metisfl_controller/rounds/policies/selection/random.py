@@ -1,8 +1,6 @@
 """Selects a random fraction of the ready learners. Every set of that size has the same probability (FedAvg's fraction
 C, arXiv 1602.05629)."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Why a federation ends."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason

@@ -5,8 +5,6 @@ best ← v_t when v_t is better than best by more than minDelta. The plateau is 
 condition only matters with protocol Asynchronous, where a version is worth a part of a round.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason

@@ -1,7 +1,5 @@
 """Ends a federation when a metric reaches a target."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason

@@ -1,7 +1,5 @@
 """Ends a federation that has had too few learners for too long."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

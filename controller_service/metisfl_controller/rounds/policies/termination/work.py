@@ -1,7 +1,5 @@
 """Measures the training behind a version, so that patience does not depend on how often versions are created."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 type Work = Callable[[int], float]

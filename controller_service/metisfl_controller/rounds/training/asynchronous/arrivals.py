@@ -1,8 +1,6 @@
 """Results of training without rounds: which of them count, in which version, and with which weight; see
 `training`."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

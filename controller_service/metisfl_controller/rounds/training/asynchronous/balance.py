@@ -18,8 +18,6 @@ Training for a tiny step is wasted, so a learner that is ahead is *resting* unti
 always trains: the mean above is more than 1/2, so the learner that is furthest behind is never resting.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import OrderedDict

@@ -1,7 +1,5 @@
 """Remembers which updates already count, so that none counts twice when its learner offers it again."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from metisfl_controller.rounds.values.tasks import TaskId

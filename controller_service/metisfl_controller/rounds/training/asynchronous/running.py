@@ -1,7 +1,5 @@
 """The training tasks whose results are expected, indexed so that no update has to look at all learners."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 
 from metisfl_controller.rounds.values.names import by_number

@@ -15,8 +15,6 @@ it can have several updates in one version. `balance` holds a learner whose next
 published formulas, it does so only if training costs a privacy budget.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import replace

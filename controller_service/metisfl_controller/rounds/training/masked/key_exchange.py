@@ -8,8 +8,6 @@ not take part in the round.
 Nothing is stored before the round's sum. If the controller restarts before that, all learners exchange new keys.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Collection, Mapping, Set
 

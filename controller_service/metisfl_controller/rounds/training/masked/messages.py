@@ -1,7 +1,5 @@
 """The events and commands of secure aggregation with masks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

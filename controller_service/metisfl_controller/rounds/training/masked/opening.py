@@ -7,8 +7,6 @@ Learners with identity keys first confirm the contributors to each other. For a 
 confirms, the others get the attestation that came with its update.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Set
 from dataclasses import replace
 

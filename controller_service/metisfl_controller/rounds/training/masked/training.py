@@ -14,8 +14,6 @@ an update does not fit, the same updates are masked again with the next range an
 opened, because it would differ from the later one by that update.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Set
 
 from metisfl.api.reasons import RunReason

@@ -1,7 +1,5 @@
 """The commands of a swarm's rounds."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ If that learner is lost, late or fails, the next one gets the same updates, so n
 controller asks the learners for their updates again, as in any round that was not committed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Decides whose turn it is to merge."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection
 

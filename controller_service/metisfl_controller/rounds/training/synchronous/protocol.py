@@ -1,7 +1,5 @@
 """The interface of protocols with rounds. They read the open round, but do not change it."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import dataclass
 from typing import Protocol

@@ -10,8 +10,6 @@ also selects more devices than needed), when there is a quorum and no participan
 a quorum at the deadline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from metisfl.api.reasons import RunReason

@@ -1,7 +1,5 @@
 """Rounds with shared noise in simulations, which leave out the masks."""
 
-from __future__ import annotations
-
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import by_number
 from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Standing

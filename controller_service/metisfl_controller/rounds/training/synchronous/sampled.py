@@ -4,8 +4,6 @@ A round closes with whatever its sample delivers, also with nothing. A quorum, a
 the result depend on a learner by more than its clipped update.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import replace
 

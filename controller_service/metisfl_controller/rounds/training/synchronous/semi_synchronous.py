@@ -8,8 +8,6 @@ whatever speed a learner reports. A learner without timings trains for one epoch
 learners in the first round, and again after a restart of the controller.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Set
 

@@ -1,7 +1,5 @@
 """Stops the deadline of a round that cannot reach its quorum without sites that are absent."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl_controller.rounds.bookkeeping.learners import Learners

@@ -1,8 +1,6 @@
 """Training in rounds: gives each participant its task, and follows its progress. The protocol decides when a round
 closes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 

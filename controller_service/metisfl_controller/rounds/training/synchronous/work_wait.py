@@ -1,7 +1,5 @@
 """Says whose work the default `Deadline` of a round waits for."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from metisfl.time_limits import DEADLINE_SECONDS

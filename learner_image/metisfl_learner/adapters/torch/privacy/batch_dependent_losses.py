@@ -4,8 +4,6 @@ In a weighted mean over examples, the gradient of one example's outputs does not
 That is tested with random outputs and real targets, so a model that begins with zeros hides nothing.
 """
 
-from __future__ import annotations
-
 import copy
 import enum
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

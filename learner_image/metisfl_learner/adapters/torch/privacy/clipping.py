@@ -4,8 +4,6 @@ The squares of float32 values underflow below 1e-19 and overflow above 1e19, so 
 finite gradient. Results are in multiples of the clipping norm, so that neither they nor their noise underflow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import torch

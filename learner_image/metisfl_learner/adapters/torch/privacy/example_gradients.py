@@ -5,8 +5,6 @@ whole batch at once, but only for models that keep their examples apart along th
 reference's gradients for a few examples.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager

@@ -4,8 +4,6 @@ Before its first task, a learner compares Opacus's gradients with those that it 
 time. If they differ, for example because the model mixes the examples of a batch, it trains one example at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import Any

@@ -4,8 +4,6 @@ A collate function may pad to the longest example, or mix examples. It therefore
 results of the same form are joined.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Helps to write to a module's buffers, including those made by `expand()`, which cannot be written as a whole."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

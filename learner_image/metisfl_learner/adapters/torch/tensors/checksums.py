@@ -1,7 +1,5 @@
 """Shows whether tensors have changed, without a copy of them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import torch

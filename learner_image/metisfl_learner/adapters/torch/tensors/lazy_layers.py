@@ -1,7 +1,5 @@
 """Gives lazy layers, such as LazyLinear, their shapes, which the federation needs before the first round."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack
 

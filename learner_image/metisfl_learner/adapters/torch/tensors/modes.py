@@ -5,14 +5,12 @@ The weights of some layers depend on their mode. Those of loralib, for example, 
 written in that mode.
 """
 
-from __future__ import annotations
-
-import inspect
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from torch import nn
 
+from metisfl.user_code.signatures import signature_of
 from metisfl_learner.adapters.torch.tensors.structure import Structure
 
 
@@ -33,7 +31,7 @@ def switching_layers(structure: Structure) -> list[nn.Module]:
     return [
         layer
         for layer in structure.layers_with_own_train
-        if not layer.training or "mode" in inspect.signature(type(layer).train).parameters
+        if not layer.training or "mode" in signature_of(type(layer).train).parameters
     ]
 
 

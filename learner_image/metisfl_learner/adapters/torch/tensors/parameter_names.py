@@ -4,8 +4,6 @@ Comparing names is not enough: wrappers and scripts change those of `state_dict(
 `named_parameters()`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 
 import torch

@@ -1,7 +1,5 @@
 """Tensors that are trained and stay with the learner, from one task to the next."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

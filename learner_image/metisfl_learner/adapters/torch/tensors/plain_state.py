@@ -4,8 +4,6 @@ Reading and writing these tensors has the same effect as `state_dict()` and `loa
 a model with many layers, because `load_state_dict()` compares every name with the prefix of every layer.
 """
 
-from __future__ import annotations
-
 from operator import attrgetter, itemgetter
 
 import torch

@@ -4,8 +4,6 @@ Their quantisation *scales* are in a module's state dict, but are neither parame
 ignores those of 4-bit weights, and fails for those of 8-bit weights after the first forward pass.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Which of a module's tensors are sent in each round, and what becomes of the others."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Literal

@@ -1,7 +1,5 @@
 """Handles tensors that are sharded among the ranks of a script, as by FSDP2. Only one tensor is gathered at a time."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

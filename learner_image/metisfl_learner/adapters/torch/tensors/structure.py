@@ -8,8 +8,6 @@ Refresh a structure whenever users' code may have run. A function that takes one
 refreshes it after it has called the module's own code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain
 from operator import attrgetter, eq, itemgetter

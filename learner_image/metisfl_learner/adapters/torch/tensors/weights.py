@@ -1,7 +1,5 @@
 """A module's state as arrays, and back."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping
 from types import SimpleNamespace
 from typing import Any

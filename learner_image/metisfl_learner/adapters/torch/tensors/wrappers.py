@@ -1,7 +1,5 @@
 """Handles wrappers such as torch.compile and DataParallel, which add a prefix to the names of a model's tensors."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 

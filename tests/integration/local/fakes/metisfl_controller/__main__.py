@@ -5,8 +5,6 @@ listens), `mute` (stops answering after the first round), `fail` (ends Failed fo
 wrong hash). A test can hold "controller" before it commits a round.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

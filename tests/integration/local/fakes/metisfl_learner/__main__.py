@@ -5,8 +5,6 @@ many rounds are committed), `times` (how many starts behave so; all by default),
 reports), `stubborn` (ignores SIGTERM and the end of the federation), `child` (starts a process of its own).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Averages updates with the engine, and in exact arithmetic."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

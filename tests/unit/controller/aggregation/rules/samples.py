@@ -1,7 +1,5 @@
 """Random models of many kinds of tensors, and what a rule should make of them, in plain float64 NumPy."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 

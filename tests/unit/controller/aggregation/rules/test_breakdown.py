@@ -1,7 +1,5 @@
 """What attackers within a rule's bound can do to it, and what they can do to the mean."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Users' rules: what they receive, what is kept, and how their mistakes are reported."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """FedAvg and its kernels against plain float64 NumPy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import ml_dtypes

@@ -1,7 +1,5 @@
 """FedRec: the mean of every learner's last model, against NumPy over the models themselves."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from itertools import pairwise
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Means of means on several levels, as aggregators make them, against the mean of all in float64."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import numpy as np

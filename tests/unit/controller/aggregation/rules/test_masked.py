@@ -1,7 +1,5 @@
 """Masked updates, made by the learner's own code, lead to the same model as updates in the clear."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """FedNova, FedStride, clipping and scales against plain float64 NumPy."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

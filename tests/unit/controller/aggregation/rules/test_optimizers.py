@@ -1,7 +1,5 @@
 """Server optimisers against the formulas of their papers in float64 NumPy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Every robust rule against its paper's formula in plain float64 NumPy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from decimal import Decimal
 from pathlib import Path

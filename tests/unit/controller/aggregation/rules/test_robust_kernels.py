@@ -1,7 +1,5 @@
 """Order statistics and inner products of many models, against NumPy."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import numpy as np

@@ -1,7 +1,5 @@
 """SCAFFOLD's server against its formula in float64, with learners that are a few lines of NumPy."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -9,8 +9,6 @@ What is said is written as in the lines of `Script`; after a comma it may go on 
 a-0, a-1 and b-0 in the first round. Learners evaluate version 0, so that there the lines say "trains and evaluates".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

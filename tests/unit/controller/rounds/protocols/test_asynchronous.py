@@ -1,7 +1,5 @@
 """The Asynchronous protocol in every scene, one update a version and buffered; see `plays`. mixing is 0.6."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The SemiSynchronous protocol in every scene; see `plays`. Each learner has 100 examples, so 10 batches an epoch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The Synchronous protocol in every scene, with over-selection and with late updates; see `plays`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 
