@@ -29,6 +29,7 @@ from metisfl.user_code.script_command import CANCEL_SECONDS
 from metisfl_learner.context.devices import Placement, automatic_device
 from metisfl_learner.context.held_out import HeldOutRows
 from metisfl_learner.context.parameters import unobserved, with_prefix
+from metisfl_learner.context.pending_writes import PendingWrites
 from metisfl_learner.context.persons import PersonIds
 from metisfl_learner.context.reporter import Reporter
 from metisfl_learner.context.row_tally import RowTally
@@ -200,6 +201,7 @@ class LearnerContext:
     warnings: PendingWarnings = field(default_factory=PendingWarnings, repr=False, compare=False, kw_only=True)
     timeline: Timeline = field(default_factory=Timeline, repr=False, compare=False, kw_only=True)
     state_warnings: StateWarnings = field(default_factory=StateWarnings, repr=False, compare=False, kw_only=True)
+    pending_writes: PendingWrites | None = field(default=None, repr=False, compare=False, kw_only=True)
     placement: Placement = field(default_factory=Placement, repr=False, compare=False, kw_only=True)
     tables: TableAccess = field(default_factory=TableAccess, repr=False, compare=False, kw_only=True)
     sources: SourcePartitions = field(default_factory=SourcePartitions, repr=False, compare=False, kw_only=True)

@@ -167,11 +167,13 @@ class WarningReason(StrEnum):
     """An evaluation has changed `context.state` or, with overlap, other state that the learner keeps between rounds.
     The change is lost."""
     LEARNER_STATE_LOST = "LearnerStateLost"
-    """State that a learner keeps between rounds, such as personal tensors, is missing or unreadable and starts anew."""
+    """State that a learner keeps between rounds, such as personal tensors, is missing or unreadable and starts anew.
+    A large optimizer state that was not written may continue from another round instead."""
     LEARNER_STATE_AT_RISK = "LearnerStateAtRisk"
     """A learner keeps state between rounds, and would lose it with its pod, because its group has no `storage`."""
     LEARNER_STATE_NOT_SAVED = "LearnerStateNotSaved"
-    """A learner could not write the state that it keeps between rounds, so its next task runs without it."""
+    """A learner could not write the state that it keeps between rounds, so its next task runs without it. A large
+    optimizer state stays in memory until the learner restarts."""
     LOCAL_BASELINE_FAILED = "LocalBaselineFailed"
     """A learner's local baseline was not trained or evaluated, so the comparison with it is incomplete."""
     ROWS_DROPPED = "RowsDropped"

@@ -28,6 +28,7 @@ from metisfl_learner.checks.example_sets.records import TrainedExamples, compare
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.retry import Retries
+from metisfl_learner.context.pending_writes import PendingWrites
 from metisfl_learner.context.persons import SitePersons
 from metisfl_learner.exits import ExitCode, FatalError, FaultError, unexpected
 from metisfl_learner.learner import Capability, Learner
@@ -36,6 +37,7 @@ from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.process.site import check_entrypoint, site_gate
+from metisfl_learner.process.stopping import finish_writes
 from metisfl_learner.session.hangs import dump_stacks_when_blocked, log_when_slow
 from metisfl_learner.session.loop import Session
 from metisfl_learner.session.published import ModelOutput
@@ -104,12 +106,14 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
         splitting = Splitting(held_out_only=gate.protects_training_rows and EVALUATE_ON not in settings.parameters)
         request = join_request(settings, learner_class.framework, learner_class.supports)
         request.code_sha256 = code_sha256
+        writes = PendingWrites(worker.defer)
 
         def prepare(terms: Terms) -> PreparedLearner:
             is_aggregator = settings.entrypoint.startswith(f"metisfl_learner.{AGGREGATOR}")
             if is_aggregator:
                 _check_group_terms(settings, terms)
-            prepared = _prepare(settings, learner_class, terms, kept_rows, splitting, gate)
+            writes.finish()  # The new learner continues with the state of the one that it replaces.
+            prepared = _prepare(settings, learner_class, terms, kept_rows, splitting, gate, writes)
             # A site that misses the end is sent the model's file by hand, and then needs the code too.
             folder = settings.output_dir
             if folder and not (terms.analyses or is_aggregator or has_model(folder)):
@@ -130,7 +134,10 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
             personal_output=create_output,
             on_contact=lambda reached: _note_contact(settings, reached),
         )
-        stop_reason = await _take_part(session, client, settings, gate, log)
+        try:
+            stop_reason = await _take_part(session, client, settings, gate, log)
+        finally:
+            await finish_writes(writes, worker, settings.state_dir, log)
 
     if session.output and session.output.stored and session.terms and settings.output_dir:
         await asyncio.to_thread(_keep_code, settings, session.terms, session.output.folder, code_sha256, log)
@@ -307,7 +314,13 @@ def join_request(settings: Settings, framework: str, supports: Collection[Capabi
 
 
 def _prepare(
-    settings: Settings, learner_class: type[Learner], terms: Terms, kept: KeptRows, splitting: Splitting, gate: Gate
+    settings: Settings,
+    learner_class: type[Learner],
+    terms: Terms,
+    kept: KeptRows,
+    splitting: Splitting,
+    gate: Gate,
+    writes: PendingWrites,
 ) -> PreparedLearner:
     """Create the user's learner for the federation's terms, and check its rows against those of other learners."""
     group = None
@@ -337,6 +350,7 @@ def _prepare(
         fingerprint_key=settings.fingerprint_key,
         accept=settings.accept,
     )
+    context = replace(context, pending_writes=writes)
 
     is_first_of_local_group = settings.fingerprints_dir is not None and not settings.ordinal
     try:

@@ -7,8 +7,8 @@ controller is back, it decides which results it still needs from the information
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import assert_never
@@ -25,6 +25,7 @@ from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
+from metisfl_learner.context.pending_writes import PendingWrites
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Learner, TaskCancelled
 from metisfl_learner.privacy.gate import Gate
@@ -68,7 +69,7 @@ FAILURE_SECONDS = 2.0
 """Maximum time for reporting a failure before the process ends."""
 
 END_SECONDS = 10.0
-"""How long `Learner.federation_ended` waits for a cancelled task to return, before it is skipped."""
+"""How long a step at the end, such as `Learner.federation_ended`, waits for a cancelled task before it is skipped."""
 
 
 class TaskRunner:
@@ -276,8 +277,8 @@ class TaskRunner:
         if getattr(federation_ended, "__func__", None) is Learner.federation_ended:
             return  # The learner does not override the method, so there is nothing to wait for.
         try:
-            async with asyncio.timeout(END_SECONDS):
-                await self._worker.run(lambda: None)
+            if not await becomes_free(self._worker, self._prepared.context.pending_writes):
+                raise TimeoutError("the learner's code is still running")
             async with self._finishing("calling federation_ended()"):
                 await self._worker.run(lambda: federation_ended(reason))
         except Exception as error:  # noqa: BLE001 - users' code may raise anything
@@ -291,13 +292,7 @@ class TaskRunner:
         if self._prepared.learner.framework == AGGREGATOR:
             seconds = END_SECONDS  # It runs no code of the user.
         limit = asyncio.timeout(seconds)
-        with ExitStack() as stack:
-            stack.enter_context(log_when_slow(self._worker, what, self._log))
-            if context.state_dir is not None:
-                marker = context.state_dir / FINISHING_FILE
-                with suppress(OSError):
-                    marker.touch()
-                    stack.callback(marker.unlink, missing_ok=True)
+        with log_when_slow(self._worker, what, self._log), marked_as_finishing(context.state_dir):
             try:
                 async with limit:
                     yield
@@ -429,6 +424,30 @@ class TaskRunner:
         """Leave while the Tasks stream is still open, because closing it could discard messages that were just sent."""
         await self._outbox.sent(FAILURE_SECONDS)
         await self._client.try_to_leave(self._lease, message)
+
+
+async def becomes_free(worker: Worker, writes: PendingWrites | None) -> bool:
+    """Wait for the learner's thread, and return whether it is free. A write gets all the time that it takes."""
+    idle = asyncio.ensure_future(worker.run(lambda: None))
+    try:
+        await asyncio.wait([idle], timeout=END_SECONDS)
+        while not idle.done() and writes is not None and writes.is_writing:
+            await asyncio.wait([idle], timeout=END_SECONDS)
+        return idle.done()
+    finally:
+        idle.cancel()
+
+
+@contextmanager
+def marked_as_finishing(state_dir: Path | None) -> Iterator[None]:
+    """Ask a local run to wait for this learner during the block."""
+    with ExitStack() as stack:
+        if state_dir is not None:
+            marker = state_dir / FINISHING_FILE
+            with suppress(OSError):
+                marker.touch()
+                stack.callback(marker.unlink, missing_ok=True)
+        yield
 
 
 def _failure(task_id: str, message: str, *, refused_update: str = "", budget_spent: bool = False) -> pb.LearnerMessage:

@@ -220,7 +220,7 @@ class _Files:
 
     @cached_property
     def _learner(self) -> str:
-        return _digest(self._context.learner_id)[:8]
+        return digest_of(self._context.learner_id)[:8]
 
     @cached_property
     def _stem(self) -> str:
@@ -272,7 +272,7 @@ class _Files:
         for name in self._names(".npy"):
             path = self._directory / name
             # Earlier releases kept one file without a label.
-            unlabelled = f"{self._what}-{_digest(uid, self._context.learner_id, *self._kind)}.npy"
+            unlabelled = f"{self._what}-{digest_of(uid, self._context.learner_id, *self._kind)}.npy"
             if path.name == unlabelled:
                 stores.setdefault(self._learner, {})[_Label()] = self._open(path)
             elif path.name.startswith(self._prefix(uid)) and (match := self._NAME.fullmatch(path.name)):
@@ -282,9 +282,9 @@ class _Files:
         return stores
 
     def _prefix(self, uid: str) -> str:
-        return f"{self._what}-{_digest(uid, *self._kind)}"
+        return f"{self._what}-{digest_of(uid, *self._kind)}"
 
 
-def _digest(*names: str) -> str:
+def digest_of(*names: str) -> str:
     """Return a digest of the names. The controller chooses them, so they must not appear in paths."""
     return hashlib.sha256("/".join(names).encode()).hexdigest()[:32]

@@ -337,7 +337,8 @@ def _create_baseline(
 ) -> LocalBaseline:
     """Return the local baseline, which has its own state folder and creates its own learner when it needs one."""
     folder = None if context.state_dir is None else context.state_dir / "local-baseline"
-    context = replace(context, state_dir=folder, state={})
+    # Its optimiser's state is not held in memory, where it would need room beside that of the federation's model.
+    context = replace(context, state_dir=folder, state={}, pending_writes=None)
 
     def create() -> tuple[Learner, OwnState]:
         learner = construct(entrypoint, learner_class, context)

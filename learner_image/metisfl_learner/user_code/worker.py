@@ -63,6 +63,10 @@ class Worker:
             raise
         return result
 
+    def defer(self, function: Callable[[], None]) -> None:
+        """Call `function` in the thread after all earlier calls, without waiting for it. It must handle its errors."""
+        self._calls.put(Call("work between tasks", function))
+
     def stack(self) -> traceback.StackSummary:
         """Return the thread's current stack, outermost frame first."""
         frame = sys._current_frames().get(self._thread.ident or 0)

@@ -3,16 +3,20 @@
 import io
 import re
 from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import torch
 
+from metisfl_learner.adapters.torch.batches import tensors_in
 from metisfl_learner.adapters.torch.weight_copies import move_copies, offsets_of
-from metisfl_learner.learner import LearnerContext
+from metisfl_learner.learner import LearnerContext, TaskCancelled
 from metisfl_learner.state.array_stores import Flat
-from metisfl_learner.state.checkpoints import Checkpoints
+from metisfl_learner.state.optimizer_store import OptimizerStore
 
+_FILE = "state.pt"
 _ALIGNMENT = 64
 _ZIP = b"PK\x03\x04"
 
@@ -20,10 +24,11 @@ _SCHEDULED = re.compile(r"((initial|max|min|swa)_)?lr|((base|max)_)?momentum|wei
 """The numbers in a parameter group that schedulers set. Each task has a new scheduler, which sets them again."""
 
 type _Numbers = dict[str, float | torch.Tensor]
+type _Saved = dict[str, Any]
 
 
 class KeptOptimizerState:
-    """An optimiser's state, kept in the learner's state directory, or in memory without one.
+    """An optimiser's state, kept in an `OptimizerStore`.
 
     It includes the numbers that the optimiser changes in its parameter groups, such as the step count of a
     schedule-free optimiser. The learning rate and other settings are those of the task.
@@ -31,35 +36,73 @@ class KeptOptimizerState:
 
     def __init__(self, context: LearnerContext) -> None:
         self._warn = context.warn
-        self._store = Checkpoints(context, "optimizer-state")
+        self._store = OptimizerStore[_Saved](context, "optimizer-state", write_state, read_state)
         self._initial_numbers: list[_Numbers] = []
+
+    @contextmanager
+    def continuing(self, optimizer: Any) -> Iterator[None]:
+        """Give a new optimiser the state of the last one, and keep its state after the block for the next task."""
+        self.restore(optimizer)
+        try:
+            yield
+        except TaskCancelled:
+            if self._store.needs_cancelled and (saved := self._saved(optimizer)):
+                self._store.hold_cancelled(saved)
+            raise
+        self.keep(optimizer)
 
     def restore(self, optimizer: Any) -> None:
         """Give a new optimiser the state of the last one, if it is of the same kind for the same parameters."""
         self._initial_numbers = [_numbers_in(group) for group in optimizer.param_groups]
-        stored = self._store.load(None)
-        if stored is None:
+        stored, large = self._store.take()
+        saved = large if stored is None else _decode(stored)
+        if saved is None:
             return
-        saved = _decode(stored)
         if saved["optimizer"] != _description(optimizer):
             self._warn("OptimizerChanged", "the optimizer or its parameters have changed: its state begins at zero")
             return
+        # This does not copy tensors that are on their parameters' device.
         optimizer.load_state_dict({**optimizer.state_dict(), "state": saved["state"]})
         for group, numbers in zip(optimizer.param_groups, saved.get("groups", ()), strict=False):
             group.update(numbers)
         move_copies(optimizer, saved.get("offsets", {}))
 
     def keep(self, optimizer: Any) -> None:
-        """Save the optimiser's state for the next task, unless it is not finite, which would spoil all later tasks."""
-        state = optimizer.state_dict()["state"]
-        if not state or not all(_finite(value) for values in state.values() for value in values.values()):
+        """Keep the optimiser's state for the next task. The optimiser must take no further step."""
+        if (saved := self._saved(optimizer)) is None:
             return
+        nbytes = bytes_in(saved["state"])
+        if self._store.is_large(nbytes):
+            self._store.hold(saved, nbytes)
+        else:
+            self._store.save(*_encode(saved))
+
+    def _saved(self, optimizer: Any) -> _Saved | None:
+        """Return what is kept of an optimiser, in its own tensors. Returns None if it has no state, or one that is not
+        finite, which would spoil all later tasks."""
+        state = optimizer.state_dict()["state"]
+        if not state or not all(is_finite(value) for values in state.values() for value in values.values()):
+            return None
         groups = [
             {name: value for name, value in _numbers_in(group).items() if value != initial.get(name)}
             for group, initial in zip(optimizer.param_groups, self._initial_numbers, strict=False)
         ]
-        details = {"optimizer": _description(optimizer), "groups": groups, "offsets": offsets_of(optimizer)}
-        self._store.save(*_encode(details, state))
+        offsets = offsets_of(optimizer)
+        return {"optimizer": _description(optimizer), "groups": groups, "offsets": offsets, "state": state}
+
+
+def write_state(state: Any, folder: Path) -> None:
+    """Write a large state. PyTorch fetches one tensor at a time from a GPU."""
+    torch.save(state, folder / _FILE)
+
+
+def read_state(folder: Path) -> Any:
+    return torch.load(folder / _FILE, map_location="cpu", weights_only=True)
+
+
+def bytes_in(state: Any) -> int:
+    """Return the size of the tensors in a state, as if all were dense."""
+    return sum(tensor.numel() * tensor.element_size() for tensor in tensors_in(state))
 
 
 def _numbers_in(group: dict[str, Any]) -> _Numbers:
@@ -77,15 +120,16 @@ def _numbers_in(group: dict[str, Any]) -> _Numbers:
     return numbers
 
 
-def _encode(details: dict[str, Any], state: dict[Any, dict[str, Any]]) -> Iterator[Flat]:
+def _encode(saved: _Saved) -> Iterator[Flat]:
     """Yield the bytes of an optimiser's state and further details for storage, each part padded to the alignment.
 
     The parts are the size of a `torch.save` document, that document with placeholders for tensors, and the bytes of
     each tensor. Tensors stay outside the document, because saving and loading would each copy them twice.
     """
+    state = saved["state"]
     outline = {index: _with_placeholders(values) for index, values in state.items()}
     file = io.BytesIO()
-    torch.save({**details, "state": outline}, file)
+    torch.save({**saved, "state": outline}, file)
     document = np.frombuffer(file.getbuffer(), np.uint8)
     tensors = [value for values in state.values() for value in values.values() if _is_stored_separately(value)]
     contents = [tensor.detach().cpu().reshape(-1).view(torch.uint8).numpy() for tensor in tensors]
@@ -143,6 +187,6 @@ def _description(optimizer: Any) -> list[Any]:
     return [type(optimizer).__name__, shapes]
 
 
-def _finite(value: Any) -> bool:
+def is_finite(value: Any) -> bool:
     # A finite sum has only finite terms, and needs no temporary tensors. It may overflow, though.
     return not isinstance(value, torch.Tensor) or bool(value.sum().isfinite() or value.isfinite().all())

@@ -272,19 +272,16 @@ class TorchLearner(ModuleLearner):
             if ignores_rate(self._optimizer, optimizer, parameters, task.learning_rate):
                 cause = "the function `optimizer` ignores its argument"
                 check_setting(self.context, task, "learning_rate", cause, learning_rates(optimizer))
-            if self._kept is not None:
-                self._kept.restore(optimizer)
 
             terms = self._terms(parameters, task)
             steps = TorchSteps(optimizer, parameters, terms=terms, scaler=scaler, max_grad_norm=self._max_grad_norm)
-            if task.privacy is None:
-                for batch in self._batches(batches, optimizer, task):
-                    steps.take(self._losses(batch))
-            else:
-                self._take_private_steps(steps, optimizer, task, task.privacy)
+            with nullcontext() if self._kept is None else self._kept.continuing(optimizer):
+                if task.privacy is None:
+                    for batch in self._batches(batches, optimizer, task):
+                        steps.take(self._losses(batch))
+                else:
+                    self._take_private_steps(steps, optimizer, task, task.privacy)
 
-            if self._kept is not None:
-                self._kept.keep(optimizer)
             if self._loss_scale and scaler:
                 self._loss_scale.keep(scaler, steps.means.result())
 
