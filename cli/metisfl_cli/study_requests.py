@@ -16,6 +16,7 @@ from metisfl.host import locks
 from metisfl.host.durability import make_directory
 from metisfl.host.files import PRIVATE, replacing, write_private
 from metisfl.project.file_rules import Reason
+from metisfl.wire.shards import all_files, entry_file, is_index, model_sha256
 from metisfl_coordinator.folder import FEDERATION, CoordinatorFolder, Progress, Request, StudyFolder
 from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.checks import resumable_run
@@ -70,7 +71,7 @@ class Submission:
             left_out = [name for name, reason in selection.left_out.items() if reason is not Reason.NOT_NEEDED]
             if spec.initial_model.file:  # It is copied separately, and the sites get it from the controller.
                 model = Path(spec.initial_model.file).resolve()
-                left_out = [name for name in left_out if (definition.beside / name).resolve() != model]
+                left_out = [name for name in left_out if not (definition.beside / name).resolve().is_relative_to(model)]
         _check_local_paths(definition, files)
         files[FEDERATION] = definition.file.read_bytes()
         return cls(definition, files, left_out, overrides, include, key_file)
@@ -113,17 +114,23 @@ class Submission:
         return request
 
     def _copy_initial_model(self, study: StudyFolder) -> list[str]:
-        """Copy the initial model, if that is a file, and return the overrides that name the copy."""
+        """Copy the initial model, if that is a file or a folder, and return the overrides that name the copy."""
         initial = self.definition.federation.spec.initial_model
         if initial.file is None:
             return []
-        with Path(initial.file).open("rb") as original:
-            # The path depends only on the content, because a study that continues must keep its initial model.
-            digest = hashlib.file_digest(original, "sha256").hexdigest()
-            copy = study.root / f"initial-{digest[:16]}{Path(initial.file).suffix}"
-            if not copy.exists():
-                original.seek(0)
-                with replacing(copy, PRIVATE) as file:
+        entry = entry_file(Path(initial.file))
+        # The path depends only on the content, because a study that continues must keep its initial model.
+        name = f"initial-{model_sha256(entry)[:16]}"
+        if is_index(entry.name):
+            copy = study.root / name / entry.name
+            make_directory(copy.parent)
+            copies = {file: copy.with_name(file.name) for file in all_files(entry)}
+        else:
+            copy = study.root / f"{name}{entry.suffix}"
+            copies = {entry: copy}
+        for source, target in copies.items():
+            if not target.exists():
+                with source.open("rb") as original, replacing(target, PRIVATE) as file:
                     shutil.copyfileobj(original, file)
         changed = initial.model_copy(update={"file": str(copy)})
         return [f"initialModel={changed.model_dump_json(by_alias=True, exclude_none=True)}"]

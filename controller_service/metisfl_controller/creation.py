@@ -147,7 +147,7 @@ async def create_conductor(
 
 def _given_model_opener(
     federation: Federation, settings: Settings, folder: Path, log: ContextLogger, warnings: WarningList
-) -> Callable[[], Coroutine[Any, Any, BinaryIO]] | None:
+) -> Callable[[], Coroutine[Any, Any, list[BinaryIO]]] | None:
     """Return a function that opens the initial model that the spec names, or None if a learner creates the model."""
     spec = federation.spec.initial_model
     address = settings.earlier_controller

@@ -32,7 +32,7 @@ from metisfl_site.offers.settings import read
 FEDERATION = "federation.yaml"
 """The name of the Federation file in a revision."""
 
-_COPIED_MODEL = re.compile(r'(?<="file":)"[^"]*/(initial-[0-9a-f]{16}[^"/]*)"')
+_COPIED_MODEL = re.compile(r'(?<="file":)"[^"]*/(initial-[0-9a-f]{16}[^"/]*(?:/[^"/]+\.index\.json)?)"')
 
 
 class Request(SpecModel):

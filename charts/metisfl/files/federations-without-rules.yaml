@@ -787,27 +787,29 @@ spec:
                     type: string
                     default: FirstLearner
                     description: 'FirstLearner: the first learner by name uploads the initial weights of its class. File,
-                      Url: a safetensors file with all tensors of the learners'' model. Federation: a model of an earlier
-                      federation.'
+                      Url: safetensors files with all tensors of the learners'' model. Federation: a model of an earlier federation.'
                   file:
                     maxLength: 1024
                     minLength: 1
                     pattern: ^[^\x00-\x1f]+$
                     type: string
-                    description: Path of a safetensors file in the controller's pod, on a volume of spec.controller.volumes.
-                      With `metisfl run`, a path on this machine, relative to the Federation file.
+                    description: Path of a safetensors file, or of a Hugging Face folder with model.safetensors or model.safetensors.index.json,
+                      in the controller's pod, on a volume of spec.controller.volumes. With `metisfl run`, a path on this
+                      machine, relative to the Federation file.
                   url:
                     maxLength: 2000
                     pattern: ^https?://[^\s/?#@]{1,253}(/[^\s#]*)$
                     type: string
-                    description: Address of a safetensors file, with http or https. Requires sha256. The download is resumed
-                      and retried, and uses the controller's https_proxy, http_proxy, all_proxy and no_proxy. If the server
-                      compresses the response, sha256 is that of the decoded file.
+                    description: Address of a safetensors file, or of a model.safetensors.index.json beside its shards, with
+                      http or https. Requires sha256. The download is resumed and retried, and uses the controller's https_proxy,
+                      http_proxy, all_proxy and no_proxy. If the server compresses the response, sha256 is that of the decoded
+                      file.
                   sha256:
                     maxLength: 64
                     pattern: ^[0-9a-f]{64}$
                     type: string
-                    description: SHA-256 of the file, as 64 hexadecimal digits.
+                    description: 'SHA-256 of the file, as 64 hexadecimal digits. For a model in several files, that of their
+                      joined contents: `cat model-*.safetensors | sha256sum`.'
                   federation:
                     maxLength: 63
                     minLength: 1

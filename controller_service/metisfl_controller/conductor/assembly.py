@@ -80,7 +80,7 @@ def assemble_conductor(
     metrics: ControllerMetrics,
     clock: Clock,
     log: ContextLogger,
-    open_given_model: Callable[[], Awaitable[BinaryIO]] | None = None,
+    open_given_model: Callable[[], Awaitable[list[BinaryIO]]] | None = None,
     requested: RequestedRound | None = None,
     plan: Plan | None = None,
     simulated: bool = False,

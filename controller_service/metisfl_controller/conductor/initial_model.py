@@ -1,8 +1,8 @@
-"""Adopts the initial model as version 0: a learner's upload, or the file that `spec.initialModel` names."""
+"""Adopts the initial model as version 0: a learner's upload, or the model that `spec.initialModel` names."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
@@ -27,19 +27,19 @@ from metisfl_controller.transfers.given_model import GivenModelError, is_from_a_
 class InitialModelAdoption:
     """Commits version 0, and reports the result as an event of the state machine."""
 
-    open_given: Callable[[], Awaitable[BinaryIO]] | None
-    """Opens the file that the spec names, or raises GivenModelError. None if a learner creates the model."""
+    open_given: Callable[[], Awaitable[list[BinaryIO]]] | None
+    """Opens the files that the spec names, or raises GivenModelError. None if a learner creates the model."""
     specs: Specs
     versions: Versions
     connections: Connections
     privacy: PrivacyAccount
     delivery: Delivery
     background: Background
-    given: asyncio.Task[BinaryIO | None] | None = field(default=None, init=False)
-    """The task that fetches the file. Its result is None if the file cannot be loaded."""
+    given: asyncio.Task[list[BinaryIO] | None] | None = field(default=None, init=False)
+    """The task that fetches the files. Its result is None if they cannot be loaded."""
 
     def start_fetching(self) -> None:
-        """Begin to fetch the file that the spec names, if it names one."""
+        """Begin to fetch the model that the spec names, if it names one."""
         if self.open_given is not None:
             self.given = self.background.start_cancellable(self._fetch(self.open_given()))
 
@@ -49,27 +49,29 @@ class InitialModelAdoption:
         self._report(await self.versions.adopt(task))
 
     async def adopt_given(self, learner: Learner) -> None:
-        """Commit the file that the spec names, with the layout of this learner's model."""
+        """Commit the model that the spec names, with the layout of this learner's model."""
         assert learner.layout is not None
         assert self.given is not None
         ties = learner.unsent.ties
         layout, unsent = learner.unsent.agreed(learner.layout, without_ties=True)
         self.connections.take_input_names(learner.id)
 
-        file = await self.given
-        if file is None:
+        files = await self.given
+        if files is None:
             return
-        with file:
-            if problem := _date_moved_back(self.specs.in_effect(), file):
+        with ExitStack() as opened:
+            for file in files:
+                opened.enter_context(file)
+            if problem := _date_moved_back(self.specs.in_effect(), files[0]):
                 self._report(m.InitialModelUnusable(stop_message(Fault.DATE_MOVED_BACK, problem)))
                 return
-            if is_from_a_federation(self.specs.in_effect().initial_model, file):
+            if is_from_a_federation(self.specs.in_effect().initial_model, files[0]):
                 self.privacy.cannot_know("spec.initialModel comes from another federation, whose ε is not included")
                 await self.versions.committed.save_warnings()
-            self._report(await self.versions.adopt_given(file, layout, unsent, ties))
+            self._report(await self.versions.adopt_given(files, layout, unsent, ties))
 
-    async def _fetch(self, opening: Awaitable[BinaryIO]) -> BinaryIO | None:
-        """Return the opened file. If it cannot be loaded, tell the state machine and return None."""
+    async def _fetch(self, opening: Awaitable[list[BinaryIO]]) -> list[BinaryIO] | None:
+        """Return the opened files. If they cannot be loaded, tell the state machine and return None."""
         try:
             return await opening
         except GivenModelError as error:

@@ -1,13 +1,14 @@
-"""Opens the model in `spec.initialModel`: a local file, or one that is downloaded first."""
+"""Opens the model in `spec.initialModel`: local files, or files that are downloaded first."""
 
 import asyncio
 import filecmp
-import hashlib
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
+from urllib.parse import quote, urljoin, urlsplit
 
 from metisfl.api.access import token_headers
 from metisfl.archive.manifest import HISTORY
@@ -25,6 +26,7 @@ from metisfl.wire.model_files import (
     named_files,
     origin_in,
 )
+from metisfl.wire.shards import entry_file, is_index, joint_sha256, shard_files, shard_names
 from metisfl.wire.tensor_files import read_header
 
 
@@ -50,40 +52,70 @@ async def open_given_model(
     *,
     mock: bool = False,
     warn: Callable[[str], object],
-) -> BinaryIO:
-    """Open the spec's initial model for reading, after verifying its checksum if the spec has one.
+) -> list[BinaryIO]:
+    """Open the files of the spec's initial model for reading, after verifying its checksum if the spec has one.
 
-    A downloaded file uses space in `folder` until it is closed. `mock` says that the federation runs on invented rows,
-    and so may start from a model of such rows. `warn` gets a message if the model comes from an earlier run, but is
-    not its result. Raises GivenModelError, and OSError if there is not enough space.
+    The first file has the model's metadata. Downloaded files use space in `folder` until they are closed. `mock` says
+    that the federation runs on invented rows, and so may start from a model of such rows. `warn` gets a message if the
+    model comes from an earlier run, but is not its result. Raises GivenModelError, and OSError if there is not enough
+    space.
     """
-    file = await _fetch(spec, earlier, folder, log, warn)
-    if not mock and await asyncio.to_thread(is_of_mock_run, file):
-        file.close()
-        raise GivenModelError("it is of a mock run on invented rows; only `metisfl run --mock` can start from it")
-    if await asyncio.to_thread(is_beside_named_models, file):
-        warn(f"spec.initialModel {GLOBAL_BESIDE_NAMED}")
-    return file
+    with ExitStack() as opened:
+        if spec.from_ is InitialModelSource.FILE:
+            files = await _open_local(Path(spec.file or ""), opened, warn)
+        elif spec.from_ is InitialModelSource.URL:
+            files = await _download_from_url(spec.url or "", opened, folder, log)
+        else:
+            files = [await _download_from_federation(spec, earlier, opened, folder, log)]
+        await _verify(files, spec.sha256)
 
-
-async def _fetch(
-    spec: InitialModelSpec,
-    earlier: EarlierFederation | None,
-    folder: Path,
-    log: ContextLogger,
-    warn: Callable[[str], object],
-) -> BinaryIO:
-    """Open the initial model from a local file, a URL, or the controller of an earlier federation."""
-    if spec.from_ is InitialModelSource.FILE:
-        path = Path(spec.file or "")
-        file = await asyncio.to_thread(_open, path, spec.sha256)
-        if await asyncio.to_thread(named_files, path):  # Files of release 0.9.0 do not say so themselves.
+        if not mock and await asyncio.to_thread(is_of_mock_run, files[0]):
+            raise GivenModelError("it is of a mock run on invented rows; only `metisfl run --mock` can start from it")
+        if await asyncio.to_thread(is_beside_named_models, files[0]):
             warn(f"spec.initialModel {GLOBAL_BESIDE_NAMED}")
-        elif result_file := await asyncio.to_thread(_other_result_beside, path):
-            warn(f"spec.initialModel is the final version of a run whose result is {result_file}; name that file")
-        return file
-    if spec.from_ is InitialModelSource.URL:
-        return await _download(spec.url or "", {}, os.environ, spec.sha256, folder, log)
+        opened.pop_all()
+    return files
+
+
+async def _open_local(path: Path, opened: ExitStack, warn: Callable[[str], object]) -> list[BinaryIO]:
+    """Open a model's file, or the files in its folder."""
+    try:
+        entry = await asyncio.to_thread(entry_file, path)
+        paths = await asyncio.to_thread(shard_files, entry)
+        files: list[BinaryIO] = [opened.enter_context(await asyncio.to_thread(each.open, "rb")) for each in paths]
+    except OSError as error:
+        raise GivenModelError(f"{error.filename or path} cannot be read: {error.strerror}") from error
+    except ValueError as error:
+        raise GivenModelError(str(error)) from error
+
+    if await asyncio.to_thread(named_files, entry):  # Files of release 0.9.0 do not say so themselves.
+        warn(f"spec.initialModel {GLOBAL_BESIDE_NAMED}")
+    elif result_file := await asyncio.to_thread(_other_result_beside, entry):
+        warn(f"spec.initialModel is the final version of a run whose result is {result_file}; name that file")
+    return files
+
+
+async def _download_from_url(url: str, opened: ExitStack, folder: Path, log: ContextLogger) -> list[BinaryIO]:
+    """Download a model's file, or an index and the shards beside it."""
+    file, _ = await _download(url, {}, os.environ, opened, folder, log)
+    if not is_index(urlsplit(url).path):
+        return [file]
+    try:
+        with file:
+            names = await asyncio.to_thread(shard_names, file)
+    except ValueError as error:
+        raise GivenModelError(str(error)) from error
+    shards = []
+    for name in names:
+        shard, _ = await _download(urljoin(url, quote(name)), {}, os.environ, opened, folder, log)
+        shards.append(shard)
+    return shards
+
+
+async def _download_from_federation(
+    spec: InitialModelSpec, earlier: EarlierFederation | None, opened: ExitStack, folder: Path, log: ContextLogger
+) -> BinaryIO:
+    """Download a model from the controller of an earlier federation. Version 0 is refused, unless it was given."""
     if earlier is None:
         raise GivenModelError(f"federation '{spec.federation}' can only be found in a cluster and by `metisfl run`")
     wanted = "latest" if spec.version is InitialVersion.FINAL else "result"
@@ -91,7 +123,10 @@ async def _fetch(
     try:
         token = await asyncio.to_thread(earlier.token.read_text) if earlier.token else None
         # Without a proxy, which could not reach a Service of the cluster, and would see the token.
-        return await _download(url, token_headers(token), {}, None, folder, log, trained=True)
+        file, headers = await _download(url, token_headers(token), {}, opened, folder, log)
+        await _verify([file], headers.get(SHA256_HEADER))
+        if headers.get(VERSION_HEADER) == "0" and origin_in(read_header(file).metadata or {}) != ModelOrigin.GIVEN:
+            raise GivenModelError("it is the untrained version 0")
     except FileNotFoundError as error:
         raise GivenModelError(f"there is no federation '{spec.federation}' in this namespace") from error
     except GivenModelError as error:
@@ -99,6 +134,7 @@ async def _fetch(
             f"{error}. Federation '{spec.federation}' must have a trained model, and its controller must still run. "
             "If it has named models, fetch one with `metisfl model get --model`, and name that file"
         ) from error
+    return file
 
 
 def _other_result_beside(file: Path) -> Path | None:
@@ -112,39 +148,23 @@ def _other_result_beside(file: Path) -> Path | None:
 def is_from_a_federation(spec: InitialModelSpec, file: BinaryIO) -> bool:
     """Whether the model is known to have been trained by a federation, possibly on the learners' rows."""
     # The file of a model with frozen tensors may have no metadata of ours. `metisfl run` names it in the run's folder.
-    if spec.from_ is InitialModelSource.FEDERATION or (spec.file and Path(spec.file).with_name(HISTORY).exists()):
+    if spec.from_ is InitialModelSource.FEDERATION:
         return True
+    if spec.file:
+        path = Path(spec.file)
+        folder = path if path.is_dir() else path.parent
+        if (folder / HISTORY).exists():
+            return True
     try:
         return is_trained_version(read_header(file).metadata or {})
     except OSError, ValueError, TypeError:
         return False  # Reported when the model is read.
 
 
-def _open(path: Path, sha256: str | None) -> BinaryIO:
-    try:
-        file = path.open("rb")
-        if sha256 is not None:
-            _compare(hashlib.file_digest(file, "sha256").hexdigest(), sha256)
-    except OSError as error:
-        raise GivenModelError(f"{path} cannot be read: {error.strerror}") from error
-    return file
-
-
 async def _download(
-    url: str,
-    headers: dict[str, str],
-    proxies: Mapping[str, str],
-    sha256: str | None,
-    folder: Path,
-    log: ContextLogger,
-    *,
-    trained: bool = False,
-) -> BinaryIO:
-    """Download a model, and verify it against `sha256` or else the checksum that the server announces.
-
-    With `trained`, version 0 of a federation is refused, unless that federation was given it. Raises
-    GivenModelError.
-    """
+    url: str, headers: dict[str, str], proxies: Mapping[str, str], opened: ExitStack, folder: Path, log: ContextLogger
+) -> tuple[BinaryIO, Mapping[str, str]]:
+    """Download a file, which `opened` closes, and return it with the response's headers. Raises GivenModelError."""
     # Imported here, because most federations start from a learner's model, and httpx takes long to import.
     from metisfl_controller.transfers.resumed_download import download
 
@@ -153,24 +173,17 @@ async def _download(
         file, response_headers = await download(url, headers, proxies, folder, log)
     except DownloadError as error:
         raise GivenModelError(str(error)) from error
+    return opened.enter_context(file), response_headers
+
+
+async def _verify(files: Sequence[BinaryIO], expected: str | None) -> None:
+    """Raise GivenModelError if a SHA-256 is expected, and the files have another."""
+    if not expected:
+        return
     try:
-        actual_sha256 = await asyncio.to_thread(_digest, file)
-        _compare(actual_sha256, sha256 or response_headers.get(SHA256_HEADER) or actual_sha256)
-        is_initial = trained and response_headers.get(VERSION_HEADER) == "0"
-        if is_initial and origin_in(read_header(file).metadata or {}) != ModelOrigin.GIVEN:
-            raise GivenModelError("it is the untrained version 0")
-    except BaseException:
-        file.close()
-        raise
-    return file
-
-
-def _digest(file: BinaryIO) -> str:
-    file.flush()
-    file.seek(0)
-    return hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[call-overload, no-any-return]
-
-
-def _compare(found: str, expected: str) -> None:
+        found = await asyncio.to_thread(joint_sha256, files)
+    except OSError as error:
+        raise GivenModelError(f"it cannot be read: {error.strerror}") from error
     if found != expected:
-        raise GivenModelError(f"its SHA-256 is {found}, and {expected} is expected")
+        subject = "its SHA-256" if len(files) == 1 else "the SHA-256 of its shards, joined in the order of their names,"
+        raise GivenModelError(f"{subject} is {found}, and {expected} is expected")

@@ -32,20 +32,22 @@ class InitialModelSpec(SpecModel):
     """Where the initial model, version 0, comes from."""
 
     from_: Annotated[InitialModelSource, Field(alias="from")] = InitialModelSource.FIRST_LEARNER
-    """FirstLearner: the first learner by name uploads the initial weights of its class. File, Url: a safetensors file
+    """FirstLearner: the first learner by name uploads the initial weights of its class. File, Url: safetensors files
     with all tensors of the learners' model. Federation: a model of an earlier federation."""
 
     file: FilePath | None = None
-    """Path of a safetensors file in the controller's pod, on a volume of spec.controller.volumes. With `metisfl run`, a
-    path on this machine, relative to the Federation file."""
+    """Path of a safetensors file, or of a Hugging Face folder with model.safetensors or model.safetensors.index.json,
+    in the controller's pod, on a volume of spec.controller.volumes. With `metisfl run`, a path on this machine,
+    relative to the Federation file."""
 
     url: FileUrl | None = None
-    """Address of a safetensors file, with http or https. Requires sha256. The download is resumed and retried, and uses
-    the controller's https_proxy, http_proxy, all_proxy and no_proxy. If the server compresses the response, sha256 is
-    that of the decoded file."""
+    """Address of a safetensors file, or of a model.safetensors.index.json beside its shards, with http or https.
+    Requires sha256. The download is resumed and retried, and uses the controller's https_proxy, http_proxy, all_proxy
+    and no_proxy. If the server compresses the response, sha256 is that of the decoded file."""
 
     sha256: Sha256 | None = None
-    """SHA-256 of the file, as 64 hexadecimal digits."""
+    """SHA-256 of the file, as 64 hexadecimal digits. For a model in several files, that of their joined contents:
+    `cat model-*.safetensors | sha256sum`."""
 
     federation: ObjectName | None = None
     """Name of an earlier federation in the same namespace, whose controller still runs. `metisfl run` uses that

@@ -42,6 +42,9 @@ _DTYPES: dict[str, model_pb2.DType.ValueType] = {
 _BFLOAT16 = np.dtype(ml_dtypes.bfloat16)
 _DTYPE_NAMES = {number: name for name, number in _DTYPES.items()}
 
+SIXTEEN_BITS = ("bfloat16", "float16")
+"""The names of the floating-point dtypes with 16 bits."""
+
 
 def numpy_dtype(name: str) -> np.dtype[Any]:
     """The NumPy dtype for the name of a tensor's dtype. bfloat16 comes from `ml_dtypes`."""

@@ -41,8 +41,8 @@ MAX_HEADER_VALUES = 1_000_000
 gigabytes as Python objects."""
 
 _OTHER_FILES = {
-    b'"weight_map"': "it is the index of a sharded model: merge the shards into one file, with Transformers by "
-    'model.save_pretrained(folder, max_shard_size="1000GB")',
+    b'"weight_map"': "it is the index of a sharded model, which only spec.initialModel takes, as a file named "
+    "model.safetensors.index.json",
     b"git-lfs": "it is a pointer of Git LFS: get the file with `git lfs pull`",
     b"<!doctype html": "it is a web page: use the file's own address, on Hugging Face with /resolve/ for /blob/",
     b"pk\x03\x04": "it is a zip file, as torch.save writes: save the tensors with safetensors.torch.save_file",

@@ -1,20 +1,26 @@
 """Describes the volume with a project's initial model, which is too large for a ConfigMap. `sending` fills it."""
 
-import hashlib
 import math
 import shlex
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from metisfl.wire.shards import all_files, entry_file, model_sha256
+
 _VOLUME = "submitted-model"
 
 
 @dataclass(frozen=True)
 class ModelVolume:
-    """A file on this machine, and the claim that gets a copy of it."""
+    """A model on this machine, and the claim that gets a copy of it."""
 
-    file: Path
+    path: Path
+    """The file or folder that the spec names."""
+
+    files: list[Path]
+    """The model's only file, or its shards and then their index."""
+
     sha256: str
     claim: str
     size: str
@@ -23,21 +29,24 @@ class ModelVolume:
     storage_class: str | None
 
     @classmethod
-    def of(cls, file: Path, federation: str, storage_class: str | None) -> ModelVolume:
-        """Name the claim after the federation and the file's content. Raises OSError."""
-        with file.open("rb") as content:
-            sha256 = hashlib.file_digest(content, "sha256").hexdigest()
-        gibibytes = math.floor(1.2 * file.stat().st_size / 2**30) + 1
-        return cls(file, sha256, f"{federation}-model-{sha256[:8]}", f"{gibibytes}Gi", storage_class)
+    def of(cls, path: Path, federation: str, storage_class: str | None) -> ModelVolume:
+        """Name the claim after the federation and the content of a file or folder. Raises OSError and ValueError."""
+        entry = entry_file(path)
+        files = all_files(entry)
+        sha256 = model_sha256(entry)
+        gibibytes = math.floor(1.2 * sum(file.stat().st_size for file in files) / 2**30) + 1
+        return cls(path, files, sha256, f"{federation}-model-{sha256[:8]}", f"{gibibytes}Gi", storage_class)
 
     @property
     def command(self) -> str:
-        """The command that fills the claim, for those who apply the objects themselves."""
-        return f"metisfl data put {shlex.quote(str(self.file))} --claim {self.claim} --create {self.size}"
+        """The shell command that fills the claim, for those who apply the objects themselves."""
+        first, *others = (f"metisfl data put {shlex.quote(str(file))} --claim {self.claim}" for file in self.files)
+        return " && ".join([f"{first} --create {self.size}", *others])
 
     def mount_in(self, spec: dict[str, Any]) -> None:
         """Change a Federation's spec so that its controller reads the copy."""
-        spec["initialModel"] = {"sha256": self.sha256, **spec["initialModel"], "file": f"/{_VOLUME}/{self.file.name}"}
+        copy = f"/{_VOLUME}/{self.files[-1].name}"
+        spec["initialModel"] = {"sha256": self.sha256, **spec["initialModel"], "file": copy}
         controller = spec.setdefault("controller", {})
         source = {"claimName": self.claim, "readOnly": True}
         controller.setdefault("volumes", []).append({"name": _VOLUME, "persistentVolumeClaim": source})

@@ -80,7 +80,7 @@ class Submission:
         if self.controller_source is not None:
             yield f"the controller gets {', '.join(self.project.controller_files)}, and installs nothing"
         if volume := self.project.model_volume:
-            yield f"the controller gets {volume.file.name} on the volume {volume.claim}"
+            yield f"the controller gets {volume.path.name} on the volume {volume.claim}"
         if self.pinned is not None:
             yield from _installation_lines(self.pinned, _pods(self.project))
         yield from self._notes_on_copy()
@@ -105,7 +105,7 @@ def _source_lines(project: Project, config_map: str) -> Iterator[str]:
 
     by_reason = defaultdict(list)
     for name, reason in project.selection.left_out.items():
-        if not project.model_volume or project.folder / name != project.model_volume.file:
+        if not project.model_volume or not (project.folder / name).is_relative_to(project.model_volume.path):
             by_reason[reason].append(name)
     if by_reason:
         yield "not sent, unless in learner.files or --include:"

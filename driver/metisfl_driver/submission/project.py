@@ -90,7 +90,8 @@ class Project:
 
     @cached_property
     def model_volume(self) -> ModelVolume | None:
-        """The volume for an initial model that is on this machine, and on no volume of the controller."""
+        """The volume for an initial model that is on this machine, and on no volume of the controller. Raises
+        SubmissionError if its folder is incomplete."""
         spec = self.federation.spec
         name = spec.initial_model.file
         if name is None or _is_mounted(name, spec.controller):
@@ -101,6 +102,8 @@ class Project:
             )
         except OSError:
             return None  # `read` reports that the controller would lack the file.
+        except ValueError as error:
+            raise SubmissionError(f"spec.initialModel.file: {error}") from error
 
     def data_outside(self) -> list[str]:
         """Return the values of the parameter `data` that are local paths outside of the project and of all volumes.

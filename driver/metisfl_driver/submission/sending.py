@@ -13,7 +13,7 @@ from metisfl_driver.cluster import Progress, federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
 from metisfl_driver.cluster.pod_runtime import PodChoices
-from metisfl_driver.cluster.put.files import SourceError, list_files
+from metisfl_driver.cluster.put.files import Listing, SourceError, list_files
 from metisfl_driver.cluster.put.putting import PutRequest, put
 from metisfl_driver.cluster.volume_pods import Claim, collection
 from metisfl_driver.submission import NeedsImageError, SubmissionError, learner_image
@@ -150,7 +150,8 @@ def _copy_model(cluster: Cluster, volume: ModelVolume, progress: Progress) -> No
         pod=PodChoices(image=None, pull_secret=None, start_seconds=_POD_START_SECONDS),
     )
     try:
-        put(cluster, list_files(volume.file, PurePosixPath(volume.file.name)), request, progress)
+        files = [listed for file in volume.files for listed in list_files(file, PurePosixPath(file.name)).files]
+        put(cluster, Listing(files), request, progress)
     except (ClusterError, SourceError, OSError) as error:
         raise ClusterError(
             f"the initial model cannot be copied: {error}. For more options, copy it with `metisfl data put` to a "

@@ -287,6 +287,22 @@ def test_the_initial_model_is_copied(stage):
     assert Path(stage.runs[0].federation.spec.initial_model.file).read_bytes() == b"weights"
 
 
+def test_the_shards_of_an_initial_model_are_copied(stage):
+    index = '{"weight_map": {"a": "1.safetensors", "b": "2.safetensors"}}'
+    files = {"model.safetensors.index.json": index, "1.safetensors": "one", "2.safetensors": "two"}
+    (stage.project / "base").mkdir()
+    for name, text in files.items():
+        (stage.project / "base" / name).write_text(text)
+    stage.start_study("one", initialModel={"from": "File", "file": "base"})
+    (stage.project / "base").rename(stage.root / "elsewhere")
+    stage.settle()
+    stage.folder = replace(stage.folder, root=stage.folder.root.rename(stage.root / "restored"))
+    stage.restart()
+    stage.settle()
+    copy = Path(stage.runs[0].federation.spec.initial_model.file)
+    assert {file.name: file.read_text() for file in copy.parent.iterdir()} == files
+
+
 def test_a_moved_folder_keeps_its_initial_model(stage):
     (stage.project / "start.safetensors").write_bytes(b"weights")
     stage.start_study("one", initialModel={"from": "File", "file": "start.safetensors"})

@@ -255,4 +255,4 @@ async def test_no_real_run_starts_from_a_checkpoint_of_a_mock_run(tmp_path):
     spec = InitialModelSpec.model_validate({"from": "File", "file": str(file)})
     with pytest.raises(GivenModelError, match="mock run"):
         await open_given_model(spec, None, tmp_path, logger("test"), warn=print)
-    (await open_given_model(spec, None, tmp_path, logger("test"), mock=True, warn=print)).close()
+    (await open_given_model(spec, None, tmp_path, logger("test"), mock=True, warn=print))[0].close()

@@ -60,6 +60,21 @@ def test_an_initial_model_of_the_project_is_mounted_from_a_claim(project: Write)
     assert "not sent" not in listing
 
 
+def test_only_the_index_and_the_shards_of_a_model_are_copied(project: Write) -> None:
+    index = '{"weight_map": {"a": "2.safetensors", "b": "1.safetensors"}}'
+    model = {"model.safetensors.index.json": index, "1.safetensors": "one", "2.safetensors": "two", "old.bin": ""}
+    text = FEDERATION + "  initialModel: {from: File, file: base}"
+    folder = project({"federation.yaml": text, **{f"base/{name}": content for name, content in model.items()}})
+    initial = objects(folder)[-1]["spec"]["initialModel"]
+    assert initial["file"] == "/submitted-model/model.safetensors.index.json"
+    assert initial["sha256"] == hashlib.sha256(b"onetwo").hexdigest()
+    listing = submit(folder, "--dry-run").stderr
+    assert [name for name in model if f"{name} --claim" not in listing] == ["old.bin"]
+
+    (folder / "base" / "2.safetensors").unlink()
+    assert "2.safetensors, which does not exist" in submit(folder, "--dry-run").stderr
+
+
 def test_only_other_content_gives_another_config_map(project: Write) -> None:
     folder = project({})
     before = objects(folder)[0]

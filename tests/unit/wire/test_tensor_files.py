@@ -28,7 +28,7 @@ FILES = {
     "negative sizes": (with_tensor(shape=[-1, -1]), "invalid shape"),
     "long name": (with_tensor("w\n" * 10_000, shape=[2]), "does not take the bytes"),
     "empty": (b"", "ends within its header"),
-    "index": (b'{\n  "metadata": {"total_size": 8},\n  "weight_map": {', "merge the shards"),
+    "index": (b'{\n  "metadata": {"total_size": 8},\n  "weight_map": {', "index of a sharded model"),
     "Git LFS": (b"version https://git-lfs.github.com/spec/v1\n", "git lfs pull"),
     "web page": (b"<!DOCTYPE html>", "/resolve/"),
     "torch.save": (b"PK\x03\x04\0\0\x08\x08", "safetensors.torch.save_file"),

@@ -45,8 +45,8 @@ class GivenPreparation:
         """Wait until `read` has ended, with or without a preparation."""
         await self._settled.wait()
 
-    async def read(self, given: Awaitable[BinaryIO | None] | None) -> None:
-        """Store the table's preparation, read from the newest stored version or else from the `given` model file.
+    async def read(self, given: Awaitable[list[BinaryIO] | None] | None) -> None:
+        """Store the table's preparation, read from the newest stored version or else from the `given` model.
 
         Without either, nothing is stored. If the model is unusable, the state machine gets InitialModelUnusable.
         In every case, the calls that wait in `settled` continue afterwards.
@@ -58,10 +58,10 @@ class GivenPreparation:
                 # After a restart, the model is already in the state directory.
                 model_preparation = await committed.in_store(lambda: read_preparation(committed.store.path(latest)))
             else:
-                model_file = None if given is None else await given
-                if model_file is None:
+                model_files = None if given is None else await given
+                if model_files is None:
                     return
-                header = await asyncio.to_thread(read_header, model_file)
+                header = await asyncio.to_thread(read_header, model_files[0])
                 model_preparation = preparation_in(header.metadata or {})
 
             if self._statistics is None:

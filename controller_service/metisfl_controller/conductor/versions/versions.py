@@ -90,21 +90,21 @@ class Versions:
         return m.Committed(0)
 
     async def adopt_given(
-        self, file: BinaryIO, layout: Layout, unsent: UnsentTensors, ties: Mapping[str, str]
+        self, files: list[BinaryIO], layout: Layout, unsent: UnsentTensors, ties: Mapping[str, str]
     ) -> m.Committed | m.InitialModelUnusable:
-        """Commit a safetensors file as version 0, with the layout of a learner's model: see `read_given_model`."""
+        """Commit safetensors files as version 0, with the layout of a learner's model: see `read_given_model`."""
         committed = self.committed
         try:
             committed.take_layout(layout, unsent)
             model, unsent, skipped_tensors, file_input_names = await committed.in_store(
-                lambda: read_given_model(file, layout, unsent, ties, committed.allocate, committed.store.frozen)
+                lambda: read_given_model(files, layout, unsent, ties, committed.allocate, committed.store.frozen)
             )
 
             if differences := file_input_names.difference(committed.input_names):
                 raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
             committed.input_names = file_input_names.extended_by(committed.input_names)
 
-            metadata = read_header(file).metadata or {}
+            metadata = read_header(files[0]).metadata or {}
             file_preparation = preparation_in(metadata)
             if file_preparation and committed.store.preparation:
                 change = change_of(file_preparation, committed.store.preparation)

@@ -8,6 +8,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.spec import Federation, SpecError
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec, InitialVersion
 from metisfl.text import listed
+from metisfl.wire.shards import entry_file, shard_files
 from metisfl_driver.local.folder.ending import RunEnding
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -33,11 +34,16 @@ def with_initial_model(federation: Federation, folder: Path, runs: Path) -> Fede
 
 
 def _find_file(file: Path, folder: Path) -> Path:
-    """Return the path of `file` in `folder`, or else in the working folder. Raises SpecError if neither has it."""
+    """Return the path of a model's file or folder in `folder`, or else in the working folder. Raises SpecError if
+    neither has it, or if it is incomplete."""
     for candidate in (folder / file, file.absolute()):
-        if candidate.is_file():
+        if candidate.is_file() or candidate.is_dir():
+            try:
+                shard_files(entry_file(candidate))
+            except (OSError, ValueError) as error:
+                raise SpecError([f"spec.initialModel.file: {error}"]) from error
             return candidate
-    raise SpecError([f"spec.initialModel.file: there is no file {folder / file}"])
+    raise SpecError([f"spec.initialModel.file: there is no file or folder {folder / file}"])
 
 
 def _last_model(federation: str, runs: Path) -> Path:

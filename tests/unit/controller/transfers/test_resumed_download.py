@@ -74,7 +74,8 @@ def fetch(server, tmp_path):
 
     async def fetch(*answers):
         server.answers = iter(answers)
-        with await open_given_model(spec, None, tmp_path, logger("test"), warn=print) as file:
+        (file,) = await open_given_model(spec, None, tmp_path, logger("test"), warn=print)
+        with file:
             file.seek(0)
             return file.read()
 
@@ -151,7 +152,7 @@ async def test_an_unsupported_proxy_is_refused(server, fetch, monkeypatch):
 async def test_an_earlier_federation_is_reached_without_a_proxy(server, monkeypatch, tmp_path):
     monkeypatch.setenv("http_proxy", server.address)
     spec = InitialModelSpec.model_validate({"from": "Federation", "federation": "earlier"})
-    with await open_given_model(
-        spec, EarlierFederation(f"http://{server.address}", None), tmp_path, logger("test"), warn=print
-    ):
+    earlier = EarlierFederation(f"http://{server.address}", None)
+    (file,) = await open_given_model(spec, earlier, tmp_path, logger("test"), warn=print)
+    with file:
         assert not server.proxied

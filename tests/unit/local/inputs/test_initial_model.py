@@ -42,7 +42,7 @@ def test_files_are_beside_the_federation_file(tmp_path: Path) -> None:
     (tmp_path / "base.safetensors").touch()
     assert located(tmp_path, **{"from": "File", "file": "base.safetensors"}) == str(tmp_path / "base.safetensors")
     assert located(tmp_path) is None
-    with pytest.raises(SpecError, match=r"spec.initialModel.file: there is no file .*/bsae.safetensors"):
+    with pytest.raises(SpecError, match=r"spec.initialModel.file: there is no file or folder .*/bsae.safetensors"):
         located(tmp_path, **{"from": "File", "file": "bsae.safetensors"})
 
 
