@@ -247,10 +247,11 @@ crd: $(READY) ## Write the CRD into manifests and chart
 bench: $(READY) ## Measure this project for docs/measurements/benchmarks.md (long; nothing else may run)
 	$(BIN)/python -m benchmarks.suite; status=$$?; $(BIN)/python -m benchmarks.report; exit $$status
 
-bench-compare: $(READY) ## Compare with MetisFL 1.0, pfl-research, Flower and NVIDIA FLARE, from PyPI
+bench-compare: $(READY) ## Compare with MetisFL 1.0, pfl-research, Flower and NVIDIA FLARE, from PyPI (OTHER=path: also with that metisfl command)
 	$(BIN)/python -m benchmarks.compare.training
 	$(BIN)/python -m benchmarks.experiments.simulators --pfl benchmarks/compare/.cache/pfl/bin/python --rounds 12 --output benchmarks/results
 	$(BIN)/python -m benchmarks.compare
+	$(BIN)/python -m benchmarks.large $(if $(OTHER),--other $(OTHER))
 	$(BIN)/python -m benchmarks.report
 
 bench-report: $(READY) ## Write docs/measurements/benchmarks.md, its plot and the README's figures from benchmarks/results

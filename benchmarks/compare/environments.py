@@ -99,6 +99,12 @@ def add_package(python: Path, name: str, version: str, tell: Callable[[str], Non
     _install([str(python), "-m", "pip", "install", "--quiet", requirement], requirement)
 
 
+def add_folder(python: Path, packages: Path) -> None:
+    """Let an environment import the packages that it lacks from a folder. They must be built for its Python."""
+    (own,) = python.parents[1].glob("lib/python*/site-packages")
+    (own / "further-packages.pth").write_text(f"{packages}\n")
+
+
 def versions(python: Path, *packages: str) -> dict[str, str | None]:
     """Versions of packages in an interpreter's environment; None where one is missing."""
     result = subprocess.run([python, "-c", _VERSIONS, *packages], stdout=subprocess.PIPE, text=True, check=True)

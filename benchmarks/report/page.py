@@ -7,7 +7,7 @@ import jinja2
 
 from benchmarks.compare import plan
 from benchmarks.compare.training import cases, records
-from benchmarks.report import comparisons, plots, readme, scaling, sources, stress, tables, words
+from benchmarks.report import comparisons, large, plots, readme, scaling, sources, stress, tables, words
 from benchmarks.report.comparisons import Comparison
 from benchmarks.report.training import ManyClients, Training
 from benchmarks.suite.records import figures_of
@@ -55,6 +55,7 @@ def _render(template: str, results: Path, **context: Path) -> str:
         cases=cases,
         records=records,
         comparisons=comparisons,
+        large=large,
         plots=plots,
         readme=readme,
         scaling=scaling,

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from benchmarks.compare.plan import PARTS, SYSTEMS
 from benchmarks.compare.training import records
 from benchmarks.compare.training.cases import package_of
+from benchmarks.large.cases import CASES, record_name
 from benchmarks.report import words
 from benchmarks.report.comparisons import Comparison
 from benchmarks.suite import plan
@@ -60,6 +61,7 @@ def _of_training(results: Path) -> Iterator[_Result]:
 def _of_suite(results: Path) -> Iterator[_Result]:
     labels = {measurement.name: f"`bench {measurement.arguments[0]}`" for measurement in plan.measurements()}
     labels |= {plan.MANY_CLIENTS: "`experiments.simulators`", plan.SCALING: "`experiments.scaling`"}
+    labels |= {record_name(case): "`large`" for case in CASES}
     for name, label in labels.items():
         record = read(results, name)
         if record and record.result:

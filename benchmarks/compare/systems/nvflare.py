@@ -16,6 +16,7 @@ from nvflare.app_common.default_component_policy import DEFAULT_CLASS_ALLOW_LIST
 from nvflare.app_common.widgets.component_path_authorizer import CLASS_ALLOW_LIST
 from nvflare.app_common.workflows.fedavg import FedAvg
 from nvflare.job_config.api import FedJob
+from nvflare.job_config.script_runner import ScriptRunner
 from nvflare.recipe.sim_env import SimEnv
 
 from benchmarks.compare import arrays, times
@@ -77,7 +78,9 @@ def simulate(work: Work, directory: Path) -> None:
     run_job(workflow, Returns(), work.learners, directory / "work")
 
 
-def job_of(workflow: FedAvg, executor: Executor, clients: int, settings: dict[str, Any] | None = None) -> FedJob:
+def job_of(
+    workflow: FedAvg, executor: Executor | ScriptRunner, clients: int, settings: dict[str, Any] | None = None
+) -> FedJob:
     """`settings` apply to the server and the clients."""
     job = FedJob(name="compare", min_clients=clients)
     job.set_app_packages(["benchmarks"])

@@ -12,11 +12,9 @@ from nvflare.app_common.workflows.fedavg import FedAvg
 
 from benchmarks.compare.training import rounds, work
 from benchmarks.compare.training.cases import Case
+from benchmarks.compare.training.nvflare_deployment import POLL_SECONDS
 
 CASE = Case.given()
-
-POLL_SECONDS = 0.1
-"""The pause between polls. With shorter ones, the polls would take CPU time from the tasks."""
 
 WHOLE_MESSAGES = {"np_download_chunk_size": 0}
 """This setting sends the arrays with the task and the result, instead of in separate downloads."""

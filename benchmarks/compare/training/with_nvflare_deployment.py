@@ -1,81 +1,11 @@
-"""NVIDIA FLARE, provisioned with mutual TLS. Run it only through `benchmarks.compare.isolation`.
+"""NVIDIA FLARE's deployment, whose executor trains in each site's job process. Run it only through
+`benchmarks.compare.isolation`."""
 
-The server and each site run their startup kits, and keep one process for the job, in which the executor trains.
-"""
-
-from __future__ import annotations
-
-import json
-import subprocess
-import sys
-from pathlib import Path
-
-from nvflare.fuel.flare_api.flare_api import new_secure_session
-
-from benchmarks.compare.children import answers, free_ports
-from benchmarks.compare.systems.nvflare import allowed_classes, job_of
-from benchmarks.compare.training import rounds, services
-from benchmarks.compare.training.nvflare_app import CASE, POLL_SECONDS, WHOLE_MESSAGES, Trainer, WatchedFedAvg
-
-SCHEME = "tcp"
-SERVER = "localhost"
-ADMIN = "admin@example.com"
-SITES = [f"site-{number}" for number in range(1, CASE.learners + 1)]
-
-
-def provision(folder: Path, port: int) -> Path:
-    """Write a startup kit for each participant. Returns the folder that holds them."""
-    participants = [
-        {"name": SERVER, "type": "server", "fed_learn_port": port},
-        {"name": ADMIN, "type": "admin", "role": "project_admin"},
-        *({"name": site, "type": "client"} for site in SITES),
-    ]
-    project = {
-        "api_version": 3,
-        "name": "compare",
-        "description": "A benchmark",
-        "participants": [{**participant, "org": "compare"} for participant in participants],
-        "builders": [
-            {"path": "nvflare.lighter.impl.workspace.WorkspaceBuilder"},
-            {"path": "nvflare.lighter.impl.static_file.StaticFileBuilder", "args": {"scheme": SCHEME}},
-            {"path": "nvflare.lighter.impl.cert.CertBuilder"},
-            {"path": "nvflare.lighter.impl.signature.SignatureBuilder"},
-        ],
-    }
-    (folder / "project.yml").write_text(json.dumps(project))
-    command = [sys.executable, "-m", "nvflare.lighter.provision", "-p", "project.yml", "-w", "kits"]
-    subprocess.run(command, cwd=folder, check=True, timeout=120)
-    kits = folder / "kits" / "compare" / "prod_00"
-    for name in (SERVER, *SITES):
-        _configure(kits / name / "local", storage=folder / "storage")
-    return kits
-
-
-def _configure(local: Path, storage: Path) -> None:
-    """Allow the job's classes, and keep the server's storage out of the folder that all installations share."""
-    defaults = (local / "resources.json.default").read_text().replace('"/tmp/nvflare/', f'"{storage}/')
-    resources = json.loads(defaults) | allowed_classes(WatchedFedAvg, Trainer)
-    (local / "resources.json").write_text(json.dumps(resources))
-
-
-def deploy(folder: Path) -> None:
-    (port,) = free_ports(1)
-    kits = provision(folder, port)
-    job = job_of(WatchedFedAvg(), Trainer(), CASE.learners, WHOLE_MESSAGES)
-    job.to_server({"server": {"task_request_interval": POLL_SECONDS}})
-    job.export_job(str(folder / "jobs"))
-
-    with services.deployment({"FL_LOG_LEVEL": "WARNING"}) as started:
-        started.start(str(kits / SERVER / "startup" / "sub_start.sh"), "--once")
-        services.wait_for(started, lambda: answers(port), "the server")
-        for site in SITES:
-            started.start(str(kits / site / "startup" / "sub_start.sh"), "--once")
-        session = new_secure_session(ADMIN, str(kits / ADMIN), timeout=120)
-        # A job that is submitted earlier would wait for the scheduler's next attempt.
-        services.wait_for(started, lambda: len(session.get_connected_client_list()) == len(SITES), "the sites")
-        session.submit_job(str(folder / "jobs" / job.name))
-        session.close()
-
+from benchmarks.compare.systems.nvflare import job_of
+from benchmarks.compare.training import rounds
+from benchmarks.compare.training.nvflare_app import CASE, WHOLE_MESSAGES, Trainer, WatchedFedAvg
+from benchmarks.compare.training.nvflare_deployment import deploy
 
 if __name__ == "__main__":
-    deploy(rounds.given_folder())
+    job = job_of(WatchedFedAvg(), Trainer(), CASE.learners, WHOLE_MESSAGES)
+    deploy(rounds.given_folder(), job, CASE.learners, [WatchedFedAvg, Trainer])

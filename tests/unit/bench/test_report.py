@@ -8,6 +8,7 @@ import pytest
 
 from benchmarks.compare import plan as compared
 from benchmarks.compare.results import Results, file_of, write_runs
+from benchmarks.large.cases import record_name
 from benchmarks.report import comparisons, page, sources, stress, tables, words
 from benchmarks.report.__main__ import PAGE, README
 from benchmarks.report.comparisons import Comparison
@@ -69,6 +70,22 @@ def test_large_models_show_their_limits_and_memory(tmp_path: Path) -> None:
 
     assert row(table, "10 × 100M")[1:] == ["400 MB", "one for all", "3Gi", "3584Mi", "2 s", "512 MB"]
     assert row(table, "5,000 × 10k")[1:] == ["40 MB", "one each", "default", "none", "2 s", "512 MB"]
+
+
+def test_large_models_that_train_show_medians_for_each_parameter(tmp_path: Path) -> None:
+    assert "## Large models that train" not in page.render(tmp_path, tmp_path / "images")
+    sizes = {"controller_bytes": 1.6e9, "site_bytes": 2.5e9, "disk_bytes": 4.8e9}
+    own = [{**sizes, "round_seconds": seconds} for seconds in (2.0, 9.0, 1.0)]
+    runs = {"metisfl": own, "other": 3 * [{**sizes, "round_seconds": 3.0, "controller_bytes": 3e9}]}
+    result = {"sites": 3, "parameters": 100_000_000, "titles": {"other": "release 0.1.0"}, "runs": runs}
+    write(tmp_path, record_name("masks"), result)
+
+    text = page.render(tmp_path, tmp_path / "images")
+
+    assert row(text, "3 × 100M, masks")[1:] == ["this project", "2 s", "16.0", "20.0", "48.0"]
+    assert row(text, "")[1:] == ["release 0.1.0", "3 s (1.50 ×)", "30.0", "20.0", "48.0"]
+    assert "Each figure is the median of 3 runs." in text
+    assert "The records are from commit abc1234" in text
 
 
 def test_what_is_missing_or_failed_says_so(tmp_path: Path) -> None:
