@@ -11,7 +11,7 @@ class LayoutFlags:
     flag, and documents its meaning.
 
     Only `earlier_layout` is compared, so a learner keeps its instance when another flag changes: `plain_mean` only
-    decides on a warning, and the other three change when the federation gets its version 0.
+    decides on a warning, and the others change when the federation gets its version 0.
     """
 
     earlier_layout: bool = False
@@ -20,6 +20,7 @@ class LayoutFlags:
     all_trainable: bool = field(default=False, compare=False)
     wrapped_name: str = field(default="", compare=False)
     frozen_scales: bool = field(default=True, compare=False)
+    widens_16_bits: bool = field(default=True, compare=False)
     plain_mean: bool = field(default=False, compare=False)
 
     @classmethod
@@ -29,6 +30,7 @@ class LayoutFlags:
             all_trainable=response.all_trainable,
             wrapped_name=response.wrapped_name,
             frozen_scales=response.frozen_scales,
+            widens_16_bits=response.widens_16_bits,
             plain_mean=response.plain_mean,
         )
 

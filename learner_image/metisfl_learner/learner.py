@@ -187,6 +187,10 @@ class LearnerContext:
     """Whether the scales of quantised weights count as frozen tensors. This is false if the federation's stored model
     has them as buffers."""
 
+    widens_16_bits: bool = field(default=True, kw_only=True)
+    """Whether adapters convert trainable 16-bit parameters to float32. This is false if the federation's stored model
+    has such tensors, or if its controller is of release 0.11.0 or earlier."""
+
     earlier_layout: bool = field(default=False, kw_only=True)
     """If true, an adapter must declare its tensors as in a model that release 0.3 has stored, which recognised
     parameters by their names. It is set if the controller has refused the adapter's declaration, and `layouts` shows

@@ -179,8 +179,11 @@ def test_random_numbers_differ_by_step_and_repeat_with_the_task(make_context: Co
 
 
 @pytest.mark.parametrize("dtype", [np.float16, ml_dtypes.bfloat16, np.float32])
-def test_dtypes_are_kept(make_context: Context, dtype: Any) -> None:
-    mine = learner(make_context(), params=jax.tree.map(lambda leaf: leaf.astype(dtype), parameters()))
+def test_the_dtypes_of_a_stored_model_are_kept(make_context: Context, dtype: Any) -> None:
+    mine = learner(
+        replace(make_context(), widens_16_bits=False),
+        params=jax.tree.map(lambda leaf: leaf.astype(dtype), parameters()),
+    )
     start = mine.initial_weights()
     trained = mine.train(start, task()).weights
     assert {array.dtype for array in (*start.values(), *trained.values())} == {np.dtype(dtype)}
@@ -291,14 +294,15 @@ def test_loading_into_another_model_is_refused() -> None:
         load_params({"bias": X[0]}, {"bias": X})
 
 
-def test_float16_trains_with_adam_like_float32(make_context: Context) -> None:
+@pytest.mark.parametrize("narrow", [np.float16, ml_dtypes.bfloat16])
+def test_16_bits_train_like_float32(make_context: Context, narrow: Any) -> None:
     results = []
-    for dtype in (np.float16, np.float32):
-        params = jax.tree.map(lambda leaf, dtype=dtype: leaf.astype(np.float16).astype(dtype), parameters())
-        mine = learner(make_context(), params=params, optimizer=optax.adam(0.01))
+    for dtype in (narrow, np.float32):
+        params = jax.tree.map(lambda leaf, dtype=dtype: leaf.astype(narrow).astype(dtype), parameters())
+        mine = learner(make_context(), params=params, optimizer=optax.adam(1e-5))
         results.append(mine.train(mine.initial_weights(), task()).weights)
     for name, expected in results[1].items():
-        assert results[0][name] == pytest.approx(expected, abs=3e-3), name
+        np.testing.assert_array_equal(results[0][name], expected, strict=True)
 
 
 def test_large_activations_are_evaluated_in_batches_of_the_trainings_size(make_context: Context) -> None:

@@ -183,17 +183,46 @@ def test_random_layers_repeat_with_the_task_and_differ_between_learners(make_con
 
 
 @pytest.mark.parametrize("dtype", ["float16", "bfloat16", "float32", "float64"])
-def test_dtypes_are_kept(make_context: Context, dtype: str) -> None:
+def test_the_dtypes_of_a_stored_model_are_kept(make_context: Context, dtype: str) -> None:
     if dtype == "float64" and keras.backend.backend() == "jax":
         pytest.skip("JAX has float64 only if it is told so before anything else")
     model = keras.Sequential([keras.Input((4,)), keras.layers.Dense(3, dtype=dtype)])
     model.compile(optimizer="sgd", loss=keras.losses.SparseCategoricalCrossentropy(from_logits=True))
-    learner = KerasLearner(make_context(), model, (X, Y), (X, Y))
+    learner = KerasLearner(replace(make_context(), widens_16_bits=False), model, (X, Y), (X, Y))
     start = learner.initial_weights()
     trained = learner.train(start, task()).weights
     assert {array.dtype.name for array in (*start.values(), *trained.values())} == {dtype}
     load_weights(model, start)
     assert learner.initial_weights()["dense/kernel"].tobytes() == start["dense/kernel"].tobytes()
+
+
+@pytest.mark.parametrize("dtype", ["float16", "bfloat16"])
+def test_16_bits_learn_as_much_as_float32(make_context: Context, tmp_path: Path, dtype: str) -> None:
+    def build(policy: str) -> keras.Model:
+        frozen = keras.layers.Dense(4, dtype=policy, trainable=False)
+        trained = [keras.layers.BatchNormalization(dtype=policy), keras.layers.Dense(3, dtype=policy)]
+        model = keras.Sequential([keras.Input((4,)), frozen, *trained])
+        model.compile(keras.optimizers.SGD(1e-4), keras.losses.SparseCategoricalCrossentropy(from_logits=True))
+        model.optimizer.build(model.trainable_variables)
+        return model
+
+    keras.utils.set_random_seed(0)
+    learner = KerasLearner(make_context(), build(dtype), (X, Y), (X, Y))
+    start = learner.initial_weights()
+    trained = learner.train(start, task(epochs=3, batch_size=len(X))).weights
+    assert trained["dense/kernel"].dtype.name == dtype
+
+    plain = build("float32")
+    plain.set_weights([array.astype(np.float32) for array in start.values()])
+    plain.fit(X, Y, epochs=3, batch_size=len(X), verbose=0)
+    change = plain.get_weights()[-2] - start["dense_1/kernel"]
+    assert np.linalg.norm(trained["dense_1/kernel"] - plain.get_weights()[-2]) < 0.05 * np.linalg.norm(change)
+
+    for_predictions = build(dtype)
+    load_weights(for_predictions, trained)
+    learner.export_model(trained, tmp_path)
+    for model in (for_predictions, keras.saving.load_model(next(tmp_path.glob("*.keras")))):
+        np.testing.assert_array_equal(model.get_weights()[-2], trained["dense_1/kernel"])
 
 
 def test_data_sets_with_batches_of_their_own(make_context: Context) -> None:
@@ -579,7 +608,7 @@ def test_held_out_loss_is_the_mean_over_tokens(make_context: Context, mask_zero:
 )
 def test_float16_variables_train_or_stop(make_context: Context, policy: str, optimizer: str, underflows: bool) -> None:
     model = compiled(keras.layers.Dense(4, dtype=policy), optimizer=optimizer)
-    learner = KerasLearner(make_context(), model, (X, Y), (X, Y))
+    learner = KerasLearner(replace(make_context(), widens_16_bits=False), model, (X, Y), (X, Y))
     if underflows:
         with stops("Float16Optimizer"):
             learner.check_one_batch()

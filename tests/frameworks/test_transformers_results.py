@@ -183,8 +183,9 @@ def test_merging_keeps_a_change_that_the_dtype_of_the_base_would_round_away(make
     assert np.linalg.norm(after - before - b @ a) < 0.01 * np.linalg.norm(b @ a)
 
 
-def test_trained_float32_layers_of_a_float16_model_are_not_rounded(make_context, tmp_path):
-    model = classifier().half().requires_grad_(False)
+@pytest.mark.parametrize("dtype", [torch.bfloat16, torch.float16])
+def test_trained_float32_layers_of_a_16_bit_model_are_not_rounded(make_context, tmp_path, dtype):
+    model = classifier().to(dtype).requires_grad_(False)
     model.classifier.requires_grad_()
     learner = TransformersLearner(make_context(), model, texts(8, labels=0))
     weights = learner.train(learner.initial_weights(), task(learning_rate=1e-4)).weights

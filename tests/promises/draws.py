@@ -204,6 +204,7 @@ class _Draw:
             "allTrainable": self.chance(0.5),
             "sendsModel": False,
             "frozenScales": True,
+            "widens16Bits": True,
             "hasContributed": True,
             "seed": 7,
             "accept": ["UnitsDiffer", "RowsLost", "SettingOverridden"],

@@ -30,7 +30,7 @@ FIELDS = {
     "keyFingerprint codeSha256 wantsModel onlyToLeave readsSourcePartitions",
     "LearnerMessage": "ready heartbeat evaluation failure masking sum warnings delayed hasPersonalTensors",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames "
-    "usableRows rowsWithoutTarget partitions fingerprints opened takesGradientSteps declinesFineTuning",
+    "usableRows rowsWithoutTarget partitions fingerprints opened takesGradientSteps declinesFineTuning hasWidened",
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held model "

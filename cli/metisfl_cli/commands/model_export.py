@@ -272,6 +272,8 @@ def _export_learner(request: _Request, result: StoredResult, federation: Federat
     # Nothing is trained, so no fault stops the export of a model that exists.
     terms = replace(chosen_learner(federation, request.learner), accept=faults.NAMES)
     weights = read_weights(result, _notify)
+    if not any(array.dtype == "float32" for array in weights.values()):  # A model in 16 bits is exported in them.
+        terms = replace(terms, layout_flags=replace(terms.layout_flags, widens_16_bits=False))
     preparation = read_preparation(result.model)
     _warn_of_other_parameters(federation, terms, request.parameters, result.provenance)
     with _with_code_of_run(federation, result.provenance, is_current=request.current_code) as as_run:

@@ -163,6 +163,7 @@ class LearnerCalls:
             terms.all_trainable = all(tensor.trainable for tensor in committed.layout.tensors)
         terms.wrapped_name = committed.wrapped_name
         terms.frozen_scales = committed.frozen_scales
+        terms.widens_16_bits = committed.widens_16_bits
         if terms.HasField("encryption"):
             terms.encryption.key_fingerprint = committed.key_fingerprint
         terms.sends_model = conductor.handover.allowed

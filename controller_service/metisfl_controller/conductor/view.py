@@ -286,6 +286,7 @@ def _federation_document(
         bytes_sent=conductor.metrics.bytes_sent,
         bytes_received=conductor.metrics.bytes_received,
         warnings=list(committed.warnings),
+        notes=conductor.connections.notes,
         not_joined=_not_joined(conductor, account),
         awaited=list(filter(machine.plan.is_site, awaited)),
         waiting_for=list(awaited),

@@ -285,6 +285,11 @@ class CommittedState:
         """The value of `JoinResponse.frozen_scales` for the federation's model; true until there is one."""
         return self.layout is None or self.unsent.has_scales
 
+    @property
+    def widens_16_bits(self) -> bool:
+        """The value of `JoinResponse.widens_16_bits` for the federation's model; true until there is one."""
+        return self.layout is None or not self.layout.trains_16_bits
+
     def take_layout(self, layout: Layout, unsent: UnsentTensors = ALL_SENT) -> None:
         """Set the federation's layout. Raises CodecError if the codec does not support it, and LayoutError if it cannot
         have control variates."""

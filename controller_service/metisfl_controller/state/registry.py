@@ -78,6 +78,7 @@ class Learner:
     train_examples: int = 0
     test_examples: int = 0
     declines_fine_tuning: bool = False
+    has_widened: bool = False
     layout: Layout | None = None
     """The tensors that are sent in every round, including additional names of tied tensors."""
     unsent: UnsentTensors = ALL_SENT

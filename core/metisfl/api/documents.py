@@ -569,6 +569,7 @@ class FederationDocument(_Document):
     not_joined: list[str] = Field(default=[], description="External groups of which no learner has joined yet")
     awaited: list[str] = Field(default=[], description="Absent learners of external groups that training waits for")
     warnings: list[WarningDocument] = Field(default=[], description="Problems so far, oldest first")
+    notes: list[str] = Field(default=[], description="What the learners' adapters have decided, and is no problem")
     start_time: datetime | None = Field(default=None, description="When the first round began")
     completion_time: datetime | None = Field(default=None, description="When the federation completed or failed")
     inactive_seconds: int | None = Field(

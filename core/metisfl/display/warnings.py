@@ -5,6 +5,11 @@ from collections.abc import Iterable, Sequence
 from metisfl.api import WarningDocument
 from metisfl.api.warnings import FINAL_REASONS
 
+WIDENED_NOTE = (
+    "trainable 16-bit parameters are trained and saved in float32, so that small steps count; keep_bfloat16=True keeps "
+    "bfloat16"
+)
+
 
 def warning_lines(warnings: Iterable[WarningDocument]) -> list[str]:
     """One line for each warning. Learners with the same warning share a line."""
@@ -36,10 +41,11 @@ def closing_lines(warnings: Sequence[WarningDocument], shown: Iterable[WarningDo
 
 
 class NewWarnings:
-    """Finds the warnings that have not been shown yet."""
+    """Finds the warnings and notes that have not been shown yet."""
 
     def __init__(self, shown: Iterable[WarningDocument] = ()) -> None:
         self._shown = {(warning.reason, warning.learner): warning for warning in shown}
+        self._shown_notes: set[str] = set()
 
     @property
     def shown(self) -> list[WarningDocument]:
@@ -47,6 +53,12 @@ class NewWarnings:
 
     def has_shown(self, warning: WarningDocument) -> bool:
         return (warning.reason, warning.learner) in self._shown
+
+    def note_lines(self, notes: Iterable[str]) -> list[str]:
+        """Return the lines for new notes, which then count as shown."""
+        new_notes = [note for note in notes if note not in self._shown_notes]
+        self._shown_notes.update(new_notes)
+        return [f"note: {note}" for note in new_notes]
 
     def lines(self, warnings: Iterable[WarningDocument]) -> list[str]:
         """Return the lines for new warnings, which then count as shown.

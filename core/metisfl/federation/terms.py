@@ -35,6 +35,7 @@ def common_terms(spec: FederationSpec) -> pb.JoinResponse:
         all_trainable=plain_mean,
         wrapped_name="",
         frozen_scales=True,
+        widens_16_bits=True,
         plain_mean=plain_mean,
         capabilities=announced(),
         accept=spec.accept,

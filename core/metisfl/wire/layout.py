@@ -152,6 +152,11 @@ class Layout:
         """Number of elements in all tensors."""
         return sum(segment.elements for segment in self.segments)
 
+    @property
+    def trains_16_bits(self) -> bool:
+        """Whether a trainable tensor has a 16-bit floating-point dtype."""
+        return any(segment.trainable and segment.dtype.name in SIXTEEN_BITS for segment in self.segments)
+
     @cached_property
     def digest(self) -> str:
         """SHA-256 of names, dtypes, shapes and flags, in order. Layouts with equal digests have interchangeable

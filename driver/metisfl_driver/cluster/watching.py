@@ -124,6 +124,8 @@ class Watch:
             return
 
         self.display.update(Snapshot(document, rounds, {}, datetime.now(UTC)))
+        for line in self._warnings.note_lines(document.notes):
+            self.display.note(line)
         if not document.state.final:  # The caller prints the final list.
             for line in self._warnings.lines(document.warnings):
                 self.display.note(line)

@@ -234,6 +234,8 @@ class Session:
             document = self._document()
             if document is not None:
                 last_answer_at = time.monotonic()
+                for line in self.warnings.note_lines(document.notes):
+                    self._display.note(line)
                 self._show_progress(document, log)
                 if document.state.final:
                     return

@@ -51,8 +51,8 @@ def check_steps(
         learner.context.warn(
             "StepsRounded",
             "the model's weights have 16 bits, and most steps of the first round were too small to change them. Unless "
-            "the learning rate is still warming up, load the trainable tensors in float32, for example with "
-            "from_pretrained(dtype=torch.float32), and use mixed precision for speed",
+            "the learning rate is still warming up, start a new run without keep_bfloat16, or load the trainable "
+            "tensors in float32, for example with from_pretrained(dtype=torch.float32), and use mixed precision",
         )
 
     missed_tensors = (name for name in trainable if name in without_terms and _differ(received[name], trained[name]))
@@ -61,6 +61,12 @@ def check_steps(
         _stop_without_terms(
             learner.context, asked_terms, f"it was never added to the gradients of '{tensor}'; {remedy}"
         )
+
+
+def note_widening(context: LearnerContext) -> None:
+    """Record that an adapter has converted 16-bit parameters. The controller tells those who follow the federation."""
+    context.placement.has_widened = True
+    log_once("the model's trainable 16-bit parameters are trained and saved in float32")
 
 
 def log_unused_optimizer() -> None:

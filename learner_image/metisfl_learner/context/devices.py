@@ -27,6 +27,8 @@ class Placement:
     """The product, such as "NVIDIA L4"."""
     mixed_precision: str = ""
     """The narrower dtype of some operations, such as "bfloat16"."""
+    has_widened: bool = False
+    """Whether the adapter has converted trainable 16-bit parameters to float32."""
     peak_memory: Callable[[], int | None] | None = None
     """A function that returns the most bytes that this process has had allocated on the device."""
     cpu_scope: Callable[[], AbstractContextManager[Any]] = nullcontext

@@ -149,6 +149,7 @@ class TaskRunner:
                 input_names=description.input_names.to_proto(),
                 fingerprints=context.sources.fingerprints.messages,
                 opened=self._opened.all,
+                has_widened=description.has_widened,
                 takes_gradient_steps=description.takes_gradient_steps and self._gate.allows_gradient_steps,
                 declines_fine_tuning=not self._gate.allows_fine_tuning,
                 held_tasks=kept_task_ids,

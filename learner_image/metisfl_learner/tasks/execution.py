@@ -194,6 +194,7 @@ def context_of(
         all_trainable=terms.layout_flags.all_trainable,
         wrapped_name=terms.layout_flags.wrapped_name,
         frozen_scales=terms.layout_flags.frozen_scales,
+        widens_16_bits=terms.layout_flags.widens_16_bits,
         earlier_layout=terms.layout_flags.earlier_layout,
         plain_mean=terms.layout_flags.plain_mean,
         timeline=Timeline(terms.earlier_uids),

@@ -67,6 +67,7 @@ class Description:
     data_size: DataSize = field(default_factory=DataSize)
     """The gate decides how much of it is sent."""
     takes_gradient_steps: bool = False
+    has_widened: bool = False
 
 
 def layout_of(learner: Learner, weights: Weights, *, known_finite: bool = False) -> Layout:
@@ -103,6 +104,7 @@ def describe(learner: Learner, layout: Layout, evaluator: bool = False, ids: Per
         unsent=_unsent(learner, layout),
         input_names=_input_names(learner),
         takes_gradient_steps=learner._takes_gradient_steps,
+        has_widened=learner.context.placement.has_widened,
     )
 
 

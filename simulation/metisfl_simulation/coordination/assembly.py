@@ -14,7 +14,7 @@ from multiprocessing.connection import Connection
 
 from metisfl.archive.manifest import FROZEN_FILE, HISTORY
 from metisfl.display.formatting import compiling
-from metisfl.display.warnings import NewWarnings
+from metisfl.display.warnings import WIDENED_NOTE, NewWarnings
 from metisfl.extensions.loading import ExtensionError
 from metisfl.federation.earlier_defaults import began_with_earlier_defaults, with_earlier_defaults
 from metisfl.federation.sources import Sources
@@ -144,6 +144,7 @@ class Coordination:
                 stored = conductor.committed
                 flags = LayoutFlags.of_new_federation(plain_mean=is_plain_mean(self._scenario.whole.spec))
                 flags = replace(flags, wrapped_name=stored.wrapped_name, frozen_scales=stored.frozen_scales)
+                flags = replace(flags, widens_16_bits=stored.widens_16_bits)
                 setup = replace(setup, layout_flags=flags)
             workers = self._start_workers(stack, stack.enter_context(self._create_workers(setup)))
             self._sums.workers = workers
@@ -158,6 +159,8 @@ class Coordination:
             introduction = await workers.answer(introducing, jobs.Introduction)
             # Each instance of such a learner builds and loads a pretrained network, which no cache can hold.
             self._may_advise_cache = not introduction.needs_initial_model
+            if introduction.description.has_widened:
+                self._send(Note(f"note: {WIDENED_NOTE}"))
             if not introduction.repeatable:
                 conductor.committed.warnings.add("LearnerNotRepeatable", _NOT_REPEATABLE)
             if introduction.uses_gpu and self._request.one_worker_per_gpu:

@@ -23,7 +23,8 @@ def test_rounding_is_reported_and_unused_embeddings_are_not(dtype, learning_rate
     model = nn.Sequential(nn.Embedding(5000, 64), nn.LayerNorm(64), nn.Linear(64, 16))
     nn.init.normal_(model[0].weight, std=0.02)
     tokens = torch.arange(64)
-    learner = TorchLearner(context(), model.to(dtype), (tokens, tokens % 16), optimizer=torch.optim.AdamW)
+    data = (tokens, tokens % 16)
+    learner = TorchLearner(context(), model.to(dtype), data, optimizer=torch.optim.AdamW, keep_bfloat16=True)
     task = TrainingTask(round=round_number, epochs=1, batch_size=16, learning_rate=learning_rate, seed=0)
     learner.train(learner.initial_weights(), task)
     assert list(learner.context.warnings.messages) == expected

@@ -12,6 +12,7 @@ CONNECTION = {
     "plain_mean": True,
     "wrapped_name": "module.weight",
     "frozen_scales": True,
+    "widens_16_bits": True,
     "has_contributed": True,
     "has_sites": True,
     "sends_model": True,

@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from metisfl.api.documents import LearnerActivity, LearnerState
+from metisfl.display.warnings import WIDENED_NOTE
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -62,6 +63,14 @@ _STEPS_REMEDY = f"{POLICY_REMEDY} if it has one, and {CLASS_REMEDY}"
 """A learner does not say which of the two keeps it from taking gradient steps."""
 _TORCH_FRAMEWORKS = ("torch", "lightning", "transformers", "script")
 _ROLES_REMEDY = "if you have changed `send` or which parameters are frozen, undo that or start a new run"
+_IN_FLOAT32_REMEDY = (
+    "the federation trains in float32, and this learner in 16 bits: upgrade a site of release 0.11.0 or earlier, and "
+    "remove keep_bfloat16, or else load the model in float32"
+)
+_IN_16_BITS_REMEDY = (
+    "the federation's model has 16 bits: start this learner again, which then keeps them, or pass keep_bfloat16=True; "
+    "for float32, upgrade all sites of release 0.11.0 or earlier, and start a new run"
+)
 
 
 @dataclass(eq=False)
@@ -107,6 +116,8 @@ class Connections:
     """Learners that train are shown as idle, because who takes part in a round is secret."""
     declared: tuple[Layout, UnsentTensors] | None = None
     """The model as an accepted learner has described it, before it was decided whether tied tensors are sent once."""
+    notes: list[str] = field(default_factory=list)
+    """What the learners' adapters have decided, for `FederationDocument.notes`."""
     _streams: dict[str, TaskStream] = field(default_factory=dict)
     _evaluators: set[str] = field(default_factory=set)
     """The evaluators that have a stream."""
@@ -174,6 +185,7 @@ class Connections:
         learner.layout = layout
         learner.unsent = unsent
         learner.input_names = names
+        learner.has_widened = ready.has_widened
         message = self._mismatch(learner) or self.committed.memory.shortage(layout)
         if not (message or learner.evaluator or ready.takes_gradient_steps):
             message = self.steps_refusal(learner.id, _STEPS_REMEDY)
@@ -187,6 +199,8 @@ class Connections:
         learner.train_examples = ready.train_examples
         learner.test_examples = ready.test_examples
         learner.declines_fine_tuning = ready.declines_fine_tuning
+        if ready.has_widened:
+            self.notes = [WIDENED_NOTE]
         learner.ready = learner.has_been_ready = True
         learner.message = ""
         learner.unresponsive = False
@@ -452,6 +466,10 @@ class Connections:
 
         if learner.framework in _TORCH_FRAMEWORKS and _shapes(layout, own_unsent) == _shapes(expected, unsent):
             differences = [*differences, _ROLES_REMEDY]
+        elif layout.trains_16_bits and not expected.trains_16_bits:
+            differences = [_IN_FLOAT32_REMEDY, differences[0]]
+        elif learner.has_widened and expected.trains_16_bits:
+            differences = [_IN_16_BITS_REMEDY, differences[0]]
         return _OTHER_LAYOUT + "; ".join(differences)
 
     def _mark_lost(self, learner: Learner, why: str, *, keeps_working: bool = False) -> None:

@@ -591,6 +591,7 @@ class JoinResponse(_message.Message):
     PLAIN_MEAN_FIELD_NUMBER: _builtins.int
     WRAPPED_NAME_FIELD_NUMBER: _builtins.int
     FROZEN_SCALES_FIELD_NUMBER: _builtins.int
+    WIDENS_16_BITS_FIELD_NUMBER: _builtins.int
     GROUP_SETTINGS_FIELD_NUMBER: _builtins.int
     DIFFERENTIAL_PRIVACY_FIELD_NUMBER: _builtins.int
     HAS_SITES_FIELD_NUMBER: _builtins.int
@@ -639,6 +640,10 @@ class JoinResponse(_message.Message):
     frozen_scales: _builtins.bool
     """The scales of quantised weights are frozen like these: the federation's model has such frozen tensors, or there is
     no model yet.
+    """
+    widens_16_bits: _builtins.bool
+    """Trainable 16-bit parameters are to be converted to float32: the federation's model has no such tensors, or there is
+    no model yet. Releases up to 0.11.0 leave it out.
     """
     group_settings: _builtins.str
     """For aggregators: the fields of the spec that their groups inherit, as a JSON object from paths such as
@@ -734,6 +739,7 @@ class JoinResponse(_message.Message):
         plain_mean: _builtins.bool = ...,
         wrapped_name: _builtins.str | None = ...,
         frozen_scales: _builtins.bool = ...,
+        widens_16_bits: _builtins.bool = ...,
         group_settings: _builtins.str = ...,
         differential_privacy: Global___DifferentialPrivacy | None = ...,
         has_sites: _builtins.bool = ...,
@@ -753,7 +759,7 @@ class JoinResponse(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "differential_privacy", b"differential_privacy", "encryption", b"encryption", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "accept", b"accept", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "has_sites", b"has_sites", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "possibly_shared", b"possibly_shared", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "software_version", b"software_version", "source_partitions", b"source_partitions", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "wrapped_name", b"wrapped_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "accept", b"accept", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "has_sites", b"has_sites", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "possibly_shared", b"possibly_shared", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "software_version", b"software_version", "source_partitions", b"source_partitions", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "widens_16_bits", b"widens_16_bits", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__all_trainable: _TypeAlias = _typing.Literal["all_trainable"]  # noqa: Y015
     _WhichOneofArgType__all_trainable: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable"]  # noqa: Y015
@@ -1457,6 +1463,7 @@ class Ready(_message.Message):
     FINGERPRINTS_FIELD_NUMBER: _builtins.int
     TAKES_GRADIENT_STEPS_FIELD_NUMBER: _builtins.int
     DECLINES_FINE_TUNING_FIELD_NUMBER: _builtins.int
+    HAS_WIDENED_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     train_examples: _builtins.int
     test_examples: _builtins.int
@@ -1476,6 +1483,8 @@ class Ready(_message.Message):
     """The learner can follow Task.gradient_step, and its site allows that."""
     declines_fine_tuning: _builtins.bool
     """The site lets a text encoder train only its head, and only in gradient steps."""
+    has_widened: _builtins.bool
+    """The learner has converted its trainable 16-bit parameters to float32."""
     @_builtins.property
     def layout(self) -> _model_pb2.Layout: ...
     @_builtins.property
@@ -1516,10 +1525,11 @@ class Ready(_message.Message):
         fingerprints: _abc.Iterable[Global___SourceFingerprint] | None = ...,
         takes_gradient_steps: _builtins.bool = ...,
         declines_fine_tuning: _builtins.bool = ...,
+        has_widened: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["declines_fine_tuning", b"declines_fine_tuning", "fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "opened", b"opened", "partitions", b"partitions", "rows_without_target", b"rows_without_target", "running_task", b"running_task", "takes_gradient_steps", b"takes_gradient_steps", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["declines_fine_tuning", b"declines_fine_tuning", "fingerprints", b"fingerprints", "has_widened", b"has_widened", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "opened", b"opened", "partitions", b"partitions", "rows_without_target", b"rows_without_target", "running_task", b"running_task", "takes_gradient_steps", b"takes_gradient_steps", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -6,6 +6,7 @@ from typing import Any
 import jax
 import numpy as np
 
+from metisfl.wire.layout import SIXTEEN_BITS
 from metisfl_learner.adapters.columns import column_names
 from metisfl_learner.adapters.common import ExampleMeans, class_labels, joined, keeps_optimizer
 from metisfl_learner.adapters.jax.devices import placed
@@ -20,14 +21,16 @@ from metisfl_learner.adapters.jax.weights import (
     STATE,
     Tree,
     array_like,
+    has_types,
     load_tree,
     named_arrays,
     reseeded,
     weights_of,
+    widened,
 )
 from metisfl_learner.adapters.kept_arrays import KeptOptimizer
 from metisfl_learner.checks.ignored_settings import check_setting
-from metisfl_learner.checks.training_checks import check_steps, log_unused_optimizer
+from metisfl_learner.checks.training_checks import check_steps, log_unused_optimizer, note_widening
 from metisfl_learner.learner import (
     Array,
     Capability,
@@ -69,6 +72,10 @@ class JaxLearner(Learner):
     arguments `(params, state, *batch)`, and `loss` must return the pair `(loss, new_state)`. The random keys in `state`
     are not sent to the controller, and differ for each round and each learner.
 
+    Arrays in 16 bits are trained and saved in float32, unless the federation's stored model has 16 bits. Your functions
+    then get them in float32, and layers with a `dtype` of their own, as in Flax, compute in mixed precision.
+    `keep_bfloat16=True` keeps bfloat16, in which small steps are rounded away.
+
     Raises ValueError for data that cannot be trained on.
     """
 
@@ -94,8 +101,13 @@ class JaxLearner(Learner):
         keep_optimizer: bool | None = None,
         pooled_metrics: Iterable[str] = (),
         predict: Callable[..., Any] | None = None,
+        keep_bfloat16: bool = False,
     ) -> None:
         super().__init__(context)
+        narrow_types = ("float16",) if keep_bfloat16 else SIXTEEN_BITS
+        if context.widens_16_bits and has_types(params, narrow_types):
+            note_widening(context)
+            params, state = widened((params, state), narrow_types)
         self._params, self._state = placed(context, (params, state))
         self.__loader = ModelLoader(self._params, self._state)
         declare(self, "input_names", column_names(train, test))

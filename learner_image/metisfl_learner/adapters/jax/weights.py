@@ -4,6 +4,7 @@ Random state, such as the key and the counter of `nnx.Dropout`, is not part of t
 """
 
 import warnings
+from collections.abc import Collection
 from typing import Any
 
 import jax
@@ -90,6 +91,15 @@ def is_placed(leaf: Any) -> bool:
     JAX moves other arrays to wherever the placed ones are.
     """
     return isinstance(leaf, jax.Array) and not isinstance(leaf, jax.core.Tracer) and leaf.committed
+
+
+def has_types(tree: Tree, dtypes: Collection[str]) -> bool:
+    return any(str(getattr(leaf, "dtype", "")) in dtypes for leaf in jax.tree.leaves(tree))
+
+
+def widened(tree: Tree, dtypes: Collection[str]) -> Tree:
+    """Return the pytree with its arrays of these dtypes in float32."""
+    return jax.tree.map(lambda leaf: leaf.astype(np.float32) if has_types(leaf, dtypes) else leaf, tree)
 
 
 def reseeded(state: Tree, seed: int) -> Tree:

@@ -20,8 +20,9 @@ from metisfl_learner.adapters.keras.optimizer_state import OptimizerState, inner
 from metisfl_learner.adapters.keras.pooling import pooled_sums
 from metisfl_learner.adapters.keras.token_loss import mean_over_tokens
 from metisfl_learner.adapters.keras.weights import load_weights, named_variables, weights_of
+from metisfl_learner.adapters.keras.widening import widen
 from metisfl_learner.checks.ignored_settings import check_setting, warn_of_ignored
-from metisfl_learner.checks.training_checks import check_steps
+from metisfl_learner.checks.training_checks import check_steps, note_widening
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
@@ -61,6 +62,10 @@ class KerasLearner(Learner):
     if the loss uses `ignore_class`. In these cases, the learner does not report that metric, and a warning names the
     metric to use instead.
 
+    Trainable variables in 16 bits are trained and saved in float32, unless the federation's stored model has 16 bits.
+    Their layers get the policy "mixed_bfloat16" in place of "bfloat16", and "float32" in place of "float16".
+    `keep_bfloat16=True` keeps bfloat16, in which small steps are rounded away.
+
     Raises ValueError for a model that is not compiled, and for data that cannot be trained on.
     """
 
@@ -79,6 +84,7 @@ class KerasLearner(Learner):
         learning_rate_of_task: bool = False,
         class_weight: Mapping[int, float] | None = None,
         pooled_metrics: Iterable[str] = (),
+        keep_bfloat16: bool = False,
     ) -> None:
         super().__init__(context)
         if not model.compiled:
@@ -101,6 +107,9 @@ class KerasLearner(Learner):
 
         if not model.built:
             model(examples.first_inputs(train if self.train_examples else test))
+        converted = [each for each in model.trainable_variables if not (keep_bfloat16 and each.dtype == "bfloat16")]
+        if context.widens_16_bits and widen(model, converted):
+            note_widening(context)
         if not model.optimizer.built:
             model.optimizer.build(model.trainable_variables)
         record_placement(context, model)

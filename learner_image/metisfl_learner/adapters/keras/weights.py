@@ -8,6 +8,7 @@ import numpy as np
 
 from metisfl.wire.layout import numpy_dtype
 from metisfl_learner.adapters.keras.names import check_vocabulary
+from metisfl_learner.adapters.keras.widening import widen
 from metisfl_learner.learner import Array, Weights
 
 
@@ -24,6 +25,7 @@ def weights_of(model: keras.Model) -> Weights:
 
 def load_weights(model: keras.Model, weights: Weights) -> None:
     """Load trained weights, such as the result of `metisfl.read_model`, into a Keras model that has been built.
+    Variables in 16 bits are converted to float32 if they were trained in it.
 
     Raises ValueError if the model is not built, or if one of its tensors is missing from `weights` or has a different
     shape there. Also raises ValueError if the vocabulary of a layer such as TextVectorization differs from the
@@ -38,6 +40,8 @@ def load_weights(model: keras.Model, weights: Weights) -> None:
             raise ValueError(f"the trained model has no tensor '{name}'; build the model as the learners did")
         if (shape := np.shape(weights[name])) != tuple(variable.shape):
             raise ValueError(f"tensor '{name}' has shape {shape} in the trained model, not {tuple(variable.shape)}")
+
+    widen(model, [variable for name, variable in variables.items() if np.asarray(weights[name]).dtype == np.float32])
 
     # Training follows an evaluation of the same weights, and comparing them is faster than assigning them again.
     if all(np.array_equal(array_of(variable), weights[name]) for name, variable in variables.items()):

@@ -21,8 +21,9 @@ from metisfl_learner.adapters.torch.batches import Collate, DatasetBatches, Exam
 from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.module_learner import ModuleLearner
 from metisfl_learner.adapters.torch.tensors.sending import Send
+from metisfl_learner.adapters.torch.widening import required_autocast, trained_16_bit_types, widen
 from metisfl_learner.checks.ignored_settings import check_setting
-from metisfl_learner.checks.training_checks import check_steps
+from metisfl_learner.checks.training_checks import check_steps, note_widening
 from metisfl_learner.learner import Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
 from metisfl_learner.pooling import PooledMetrics
 
@@ -53,6 +54,8 @@ class LightningLearner(ModuleLearner):
     - `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as
       `["f1"]` or `["rmse"]`. To use them, return {"outputs": …, "targets": …} from validation_step(). The outputs can
       be regression values, boolean decisions or logits.
+    - `keep_bfloat16`: as in TorchLearner, which also describes how 16-bit parameters are converted to float32. They are
+      not converted with a `precision` such as "bf16-true".
     - `trainer_options`: arguments of the Trainer, such as gradient_clip_val, precision or callbacks. max_epochs and
       max_steps count the epochs and steps of all rounds together.
 
@@ -81,6 +84,7 @@ class LightningLearner(ModuleLearner):
         pooled_metrics: Iterable[str] = (),
         collate: Collate | None = None,
         send: Send = "all",
+        keep_bfloat16: bool = False,
         **trainer_options: Any,
     ) -> None:
         if hasattr(train, "train_dataloader"):  # Trainer.fit takes a data module in this position too
@@ -97,8 +101,15 @@ class LightningLearner(ModuleLearner):
                 set_up_once(source, "validate" if context.evaluator else "fit")
             # A precision such as "bf16-true" changes the dtypes, which must be final before the model is described.
             trainer.precision_plugin.convert_module(model)
-            context.placement.mixed_precision = _MIXED_PRECISIONS.get(trainer.precision, "")
+            precision = trainer.precision
             self._batches_per_trainer_step: int = trainer.accumulate_grad_batches
+
+        narrow_types = trained_16_bit_types(model) - ({torch.bfloat16} if keep_bfloat16 else set())
+        if narrow_types and context.widens_16_bits and precision in ("32-true", *_MIXED_PRECISIONS):
+            note_widening(context)
+            widen(model, narrow_types)
+            precision = self._trainers.use_widened_module(required_autocast(model), self._device)
+        context.placement.mixed_precision = _MIXED_PRECISIONS.get(precision, "")
 
         if not context.evaluator:
             train = examples_of(train, sources[0], "train_dataloader")

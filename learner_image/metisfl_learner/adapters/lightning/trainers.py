@@ -11,6 +11,8 @@ from typing import Any
 import torch
 import torchmetrics
 
+from metisfl_learner.adapters.torch.widening import faster_autocast, widened_batch
+
 _DEFAULTS = {
     "logger": False,
     "enable_checkpointing": False,
@@ -57,6 +59,7 @@ class Trainers:
 
         self._module = module
         self._datamodule = datamodule
+        self._widens_batches = False
         self._lightning = _package_of(module)
         base = self._lightning.Trainer
         length_properties = {name: _guarded_length_property(base, name) for name in _LENGTHS}
@@ -72,6 +75,22 @@ class Trainers:
         if not any(isinstance(plugin, environments.ClusterEnvironment) for plugin in plugins):
             self._options["plugins"] = [*plugins, environments.LightningEnvironment()]
 
+    def use_widened_module(self, required: torch.dtype | None, device: torch.device) -> str:
+        """Prepare for a module that was converted to float32, and return the precision of further Trainers.
+
+        Unless the user has chosen one, it is mixed if autocast is `required`, or if the device is faster with it.
+        """
+        self._widens_batches = True
+        plugins = _as_list(self._options.get("plugins", []))
+        has_plugin = any(isinstance(plugin, self._lightning.plugins.Precision) for plugin in plugins)
+        autocast = required or faster_autocast(device)
+        if autocast and not has_plugin:
+            # On a CPU, Lightning has only bfloat16.
+            needs_float16 = autocast == torch.float16 and device.type != "cpu"
+            self._options.setdefault("precision", "16-mixed" if needs_float16 else "bf16-mixed")
+        with self.new(device) as trainer:
+            return str(trainer.precision)
+
     @contextmanager
     def new(self, device: torch.device, **hooks: Callable[..., None]) -> Iterator[Any]:
         """Yield a new Trainer with a callback that has these hooks."""
@@ -83,6 +102,8 @@ class Trainers:
                 callbacks=[*self._callbacks, callback],
                 **self._options,
             )
+            if self._widens_batches:
+                trainer.precision_plugin.convert_input = widened_batch
             self._module.trainer = trainer
             if self._datamodule is not None:
                 trainer.datamodule = self._datamodule

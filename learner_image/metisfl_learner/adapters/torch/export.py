@@ -169,8 +169,8 @@ def _outputs(model: nn.Module, batch: Any) -> Array | None:
     device = next(model.parameters()).device
     types = _float_types(model)
     inputs = {name: value.to(device) if isinstance(value, Tensor) else value for name, value in batch.items()}
-    mixes_float16_and_float32 = types >= {torch.float16, torch.float32}
-    autocast = torch.autocast(device.type, torch.float16, enabled=mixes_float16_and_float32)
+    narrow_type = torch.float16 if torch.float16 in types else torch.bfloat16
+    autocast = torch.autocast(device.type, narrow_type, enabled=types >= {narrow_type, torch.float32})
 
     torch.manual_seed(0)  # some models draw random numbers in evaluation mode, too
     try:

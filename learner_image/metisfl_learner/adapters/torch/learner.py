@@ -34,12 +34,7 @@ from metisfl_learner.adapters.torch.optimizers import (
     learning_rates,
     require_factory,
 )
-from metisfl_learner.adapters.torch.precision import (
-    KeptScale,
-    convert_to_float32,
-    needs_float32,
-    without_float16,
-)
+from metisfl_learner.adapters.torch.precision import KeptScale, needs_float32
 from metisfl_learner.adapters.torch.privacy.batch_dependent_losses import (
     Coupling,
     coupling_of,
@@ -55,13 +50,20 @@ from metisfl_learner.adapters.torch.tensors.buffers import restored_buffers
 from metisfl_learner.adapters.torch.tensors.modes import set_mode
 from metisfl_learner.adapters.torch.tensors.parameter_names import first_names, parameters_in_state
 from metisfl_learner.adapters.torch.tensors.sending import Send
+from metisfl_learner.adapters.torch.widening import (
+    faster_autocast,
+    required_autocast,
+    trained_16_bit_types,
+    widen,
+    widened_batch,
+)
 from metisfl_learner.checks.advice import describing
 from metisfl_learner.checks.example_sets.forms import (
     batch_size,
     lists_targets,
 )
 from metisfl_learner.checks.ignored_settings import check_setting
-from metisfl_learner.checks.training_checks import check_steps, log_unused_optimizer
+from metisfl_learner.checks.training_checks import check_steps, log_unused_optimizer, note_widening
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
@@ -116,6 +118,8 @@ class TorchLearner(ModuleLearner):
     - `keep_optimizer`: if true, the optimiser's state, such as Adam's moments, is carried over from one round to the
       next.
     - `mixed_precision`: the dtype for torch.autocast, either torch.bfloat16 or torch.float16.
+    - `keep_bfloat16`: if true, trainable bfloat16 parameters are not converted to float32. This halves their memory and
+      traffic, but small steps are rounded away.
     - `collate`: a function that merges a list of examples into a batch, like the `collate_fn` of a DataLoader.
     - `send`: which tensors are sent in each round. "all" sends every tensor. "trainable" sends the buffers and the
       parameters with `requires_grad=True`. You can also pass a list of tensor names or patterns such as `"encoder.*"`.
@@ -136,9 +140,9 @@ class TorchLearner(ModuleLearner):
     - In each round, the learner creates a new scheduler and advances it past the earlier rounds, assuming that each of
       them had as many steps as the current round. With `training.steps` and `scheduler_interval="epoch"`, the scheduler
       is stepped once per round.
-    - float16 parameters cannot be trained with Adam's default `eps` or with `mixed_precision=torch.float16`. With
-      either setting, the learner converts such parameters to float32 for training and saving. If the Federation starts
-      from a model file (`initialModel`), that file must store them as float32, too.
+    - Trainable 16-bit parameters are trained and saved in float32, unless the federation's stored model has 16 bits.
+      The learner then uses mixed precision if frozen parameters have 16 bits, or if the device is faster with bfloat16.
+      A subclass that overrides `train` or `evaluate` is only converted if it has no frozen 16-bit parameters.
     - torch.compile and DataParallel add the prefixes `_orig_mod.` and `module.` to the names of a model's tensors. The
       learner saves the tensors without these prefixes, unless your subclass overrides `train` or `evaluate`.
 
@@ -175,18 +179,29 @@ class TorchLearner(ModuleLearner):
         collate: Collate | None = None,
         send: Send = "all",
         micro_batch_size: int | None = None,
+        keep_bfloat16: bool = False,
     ) -> None:
         require_factory("optimizer", optimizer, "lambda parameters, lr: torch.optim.Adam(parameters, lr)")
         for name, value in (("max_grad_norm", max_grad_norm), ("micro_batch_size", micro_batch_size)):
             if value is not None and not value > 0:
                 raise ValueError(f"{name} is {value}; it must be above 0, or None")
 
-        move_to_device(context, model, loss)
-        self._converted_to_float32 = needs_float32(model, optimizer, mixed_precision)
-        if self._converted_to_float32:
-            context.logger.info("the model's float16 parameters are trained and saved as float32")
-            required_precision = convert_to_float32(model)
-            mixed_precision = mixed_precision or required_precision
+        device = move_to_device(context, model, loss)
+        scales_loss = mixed_precision == torch.float16
+        narrow_types = self.__types_to_widen(context, model, keep_bfloat16=keep_bfloat16)
+        if torch.float16 not in narrow_types and needs_float32(model, optimizer, mixed_precision):
+            narrow_types.add(torch.float16)
+        self._is_widened = bool(narrow_types)
+        if self._is_widened:
+            note_widening(context)
+            widen(model, narrow_types)
+            if isinstance(loss, nn.Module):
+                widen(loss, narrow_types)
+            mixed_precision = mixed_precision or required_autocast(model)
+            if context.widens_16_bits:
+                mixed_precision = mixed_precision or faster_autocast(device)
+            # A loss scale depends on the examples, which differential privacy does not allow.
+            scales_loss |= mixed_precision == torch.float16 and not context.private_training
 
         super().__init__(context, model, send)
         self._loss = BatchLoss(loss, context)
@@ -198,7 +213,7 @@ class TorchLearner(ModuleLearner):
         self.__collate = collate
         self._precision = mixed_precision
         context.placement.mixed_precision = str(mixed_precision or "").removeprefix("torch.")
-        self._loss_scale = KeptScale(context) if mixed_precision == torch.float16 else None
+        self._loss_scale = KeptScale(context) if scales_loss else None
 
         # Schedulers, kept state and loss scaling need a real optimiser of torch.optim.
         if optimizer is GradientDescent and (scheduler or keep_optimizer or self._loss_scale):
@@ -216,6 +231,16 @@ class TorchLearner(ModuleLearner):
                 "validation_step() and configure_optimizers(). metisfl_learner.adapters.lightning.LightningLearner "
                 "runs them. To train without them, pass `loss`",
             )
+
+    def __types_to_widen(self, context: LearnerContext, model: nn.Module, *, keep_bfloat16: bool) -> set[torch.dtype]:
+        """Return the 16-bit types whose trainable parameters are converted to float32."""
+        modules = {getattr(type(self), name).__module__ for name in ("train", "evaluate")}
+        # The loops of a subclass would not enter the autocast that frozen 16-bit parameters then need.
+        lacks_autocast = modules != {__name__} and required_autocast(model) is not None
+        if lacks_autocast or not context.widens_16_bits:
+            return set()
+        kept_types = {torch.bfloat16} if keep_bfloat16 else set()
+        return trained_16_bit_types(model) - kept_types
 
     def set_examples(self, train: Examples | None, test: Examples | None) -> None:
         """Set the training and held-out data of the current client. Call this in `Reusable.load_client`, instead of
@@ -655,7 +680,7 @@ class TorchLearner(ModuleLearner):
         """Move a batch to the model's device, call the model, and return its outputs and the targets."""
         batch = moved(batch, self._device)
         with describing(batch):
-            return self.outputs_and_targets(without_float16(batch) if self._converted_to_float32 else batch)
+            return self.outputs_and_targets(widened_batch(batch) if self._is_widened else batch)
 
     def _autocast(self) -> AbstractContextManager[Any]:
         return nullcontext() if self._precision is None else torch.autocast(self._device.type, dtype=self._precision)

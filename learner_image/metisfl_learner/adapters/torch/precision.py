@@ -1,16 +1,13 @@
-"""Training with float16: checkpoints that were saved in it, and the loss scale of mixed precision."""
+"""Training with float16: when it is impossible, and the loss scale of mixed precision."""
 
 import math
 from collections.abc import Mapping
-from itertools import chain
-from typing import Any
 
 import numpy as np
 import torch
-from torch import Tensor, nn
+from torch import nn
 
 from metisfl_learner.adapters.kept_arrays import KeptArrays
-from metisfl_learner.adapters.torch.batches import mapped
 from metisfl_learner.adapters.torch.optimizers import OptimizerFactory
 from metisfl_learner.learner import Array, LearnerContext
 
@@ -30,23 +27,6 @@ def needs_float32(model: nn.Module, optimizer: OptimizerFactory, mixed_precision
     eps = getattr(optimizer(trainable, 1.0), "defaults", {}).get("eps")
     eps_underflows = isinstance(eps, float) and not torch.tensor(eps).half()
     return mixed_precision == torch.float16 or eps_underflows
-
-
-def convert_to_float32(model: nn.Module) -> torch.dtype | None:
-    """Convert the float16 tensors of a model, and return the type of autocast that it then needs.
-
-    Frozen matrices stay in float16, as they are most of the memory of a model with adapters.
-    """
-    autocast = None
-    for tensor in chain(model.parameters(), model.buffers()):
-        if tensor.dtype != torch.float16:
-            continue
-        is_frozen_matrix = isinstance(tensor, nn.Parameter) and not tensor.requires_grad and tensor.ndim > 1
-        if is_frozen_matrix:
-            autocast = torch.float16
-        else:
-            tensor.data = tensor.data.float()
-    return autocast
 
 
 class KeptScale:
@@ -81,8 +61,3 @@ def has_collapsed(scale: float, metrics: Mapping[str, float]) -> bool:
     """
     loss_is_finite = math.isfinite(metrics.get("train_loss", 0))
     return scale < (_SMALLEST_SCALE if loss_is_finite else 1)
-
-
-def without_float16(batch: Any) -> Any:
-    """Convert a batch's float16 tensors for a model that was converted to float32."""
-    return mapped(lambda x: x.float() if isinstance(x, Tensor) and x.dtype == torch.float16 else x, batch)

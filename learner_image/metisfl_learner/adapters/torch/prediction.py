@@ -16,6 +16,7 @@ from metisfl.wire.wrapped_names import counterparts
 from metisfl_learner.adapters.torch.losses import scores_of
 from metisfl_learner.adapters.torch.renamed_tensors import with_current_names
 from metisfl_learner.adapters.torch.tensors.weights import tensor_of
+from metisfl_learner.adapters.torch.widening import widen_for, widened_batch
 from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
 
 _ACTIVATIONS = ("sigmoid", "sigmoid_", "special_expit", "softmax", "special_softmax", "log_softmax")
@@ -36,7 +37,8 @@ def torch_predictor(
 ) -> Predictor:
     """Load the trained weights into `model`, and return a `Predictor` that runs it on the CPU. A classifier must return
     a value for each class, or a single one for the second of two classes. The values are taken for probabilities if
-    the model ends with softmax or a sigmoid, and otherwise for logits.
+    the model ends with softmax or a sigmoid, and otherwise for logits. A 16-bit model that was trained in float32 is
+    converted to float32.
 
     - `read`, `classes`: these are passed on to `Predictor`. The inputs that `read` yields are stacked into one tensor.
     - `preprocess`: a function that transforms a batch of inputs as the learner's constructor does.
@@ -50,11 +52,13 @@ def torch_predictor(
     """
     own_names = counterparts(trained.weights, model.state_dict())
     weights = {own_names.get(name, name): tensor_of(array) for name, array in trained.weights.items()}
+    is_widened = widen_for(model, weights)
     model.load_state_dict(with_current_names(weights, model))
     is_classifier = bool(trained.classes if classes is None else classes)
     if collate is None and tokenizer is not None:
         collate = partial(tokenizer, padding=True, padding_side="right", truncation=True, return_tensors="pt")
     network = _Network(model, preprocess, postprocess, is_classifier=is_classifier, takes_keywords=collate is not None)
+    network.widens_inputs = is_widened
     return Predictor(TorchPredict(network.cpu().eval(), collate), read, classes, model, tokenizer)
 
 
@@ -75,6 +79,8 @@ class TorchPredict:
 class _Network(nn.Module):
     """Maps a batch to probabilities of shape (examples, classes), or to numbers. See `torch_predictor`."""
 
+    widens_inputs = False
+
     def __init__(
         self, model: nn.Module, preprocess: Any, postprocess: Any, *, is_classifier: bool, takes_keywords: bool
     ) -> None:
@@ -90,6 +96,8 @@ class _Network(nn.Module):
     def forward(self, batch: Any) -> Tensor:
         if self.preprocess is not None:
             batch = self.preprocess(batch)
+        if self.widens_inputs:
+            batch = widened_batch(batch)
         if self._has_logits is None:
             with _LastActivation() as activation:
                 outputs = scores_of(self._outputs(batch))

@@ -17,6 +17,7 @@ from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.learner import TorchLearner
 from metisfl_learner.adapters.torch.losses import scores_of
 from metisfl_learner.adapters.torch.prediction import TorchPredict, for_each_class, probabilities_of
+from metisfl_learner.adapters.torch.widening import required_autocast
 from metisfl_learner.checks.predictions import TRANSFORMED_INPUTS, Comparison, HeldOutRows
 from metisfl_learner.learner import Learner
 from metisfl_learner.prediction import Predictor, TrainedModel
@@ -45,11 +46,13 @@ def compare_outputs(
     try:
         with seeded(0, learner.model.parameters()):
             batch = _first_held_out(learner, _EXAMPLES if predictor.read else _ROWS)
+        # A widened model only needs autocast for frozen 16-bit parameters, and is more exact without it.
+        needs_autocast = learner._is_widened and required_autocast(learner.model) is not None
         with seeded(0, learner.model.parameters()):
-            outputs, targets = learner._forward(batch)
+            outputs, targets = learner._autocast_forward(batch) if needs_autocast else learner._forward(batch)
         call = learner._loss(outputs, targets).call
         scores = scores_of(outputs)
-        is_exact = scores.is_cpu and scores.element_size() >= 4
+        is_exact = scores.is_cpu and scores.element_size() >= 4 and not needs_autocast
         scores, targets = _as_rows(scores), _as_rows(targets)
     except Exception:  # noqa: BLE001 - its batches or outputs have a form of their own
         return None

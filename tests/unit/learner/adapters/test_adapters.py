@@ -210,7 +210,7 @@ def test_tensor_that_numpy_cannot_hold_is_named(make_context: Context) -> None:
 
 def test_bfloat16_goes_to_numpy_and_back_bit_for_bit(make_context: Context) -> None:
     model = module().to(torch.bfloat16)
-    learner = torch_learner(make_context(), model=model)
+    learner = torch_learner(make_context(), model=model, keep_bfloat16=True)
     weights = learner.initial_weights()
     assert {array.dtype.name for array in weights.values() if array.dtype.kind != "i"} == {"bfloat16"}
     assert np.array_equal(weights["0.weight"].astype(np.float32), model.state_dict()["0.weight"].float().numpy())

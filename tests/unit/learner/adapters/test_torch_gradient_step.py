@@ -99,7 +99,7 @@ class OwnLoop(TorchLearner):
         (lambda *given: TorchLearner(*given), True),
         (lambda *given: OwnLoop(*given), False),
         (lambda *given: TorchLearner(*given, send=["0.*"]), False),
-        (lambda context, model, data: TorchLearner(context, model.bfloat16(), data), False),
+        (lambda context, model, data: TorchLearner(context, model.bfloat16(), data, keep_bfloat16=True), False),
     ],
 )
 def test_a_learner_says_whether_it_can_take_steps(create, is_able):

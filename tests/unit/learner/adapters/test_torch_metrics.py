@@ -79,7 +79,7 @@ def test_metrics_see_all_held_out_examples_at_once(make_context: Context, monkey
 
     model = network().to(torch.bfloat16)
     data = (INPUTS.to(torch.bfloat16), LABELS)
-    learner = TorchLearner(make_context(), model, data, data, metrics={"auc": auc})
+    learner = TorchLearner(make_context(), model, data, data, metrics={"auc": auc}, keep_bfloat16=True)
     with torch.no_grad():
         scores = model(data[0])[:, 0].float()
     found = learner.evaluate(learner.initial_weights()).metrics
@@ -168,9 +168,15 @@ def test_metrics_that_add_up_are_reset(make_context: Context) -> None:
 def test_means_over_bfloat16_losses_are_exact(make_context: Context) -> None:
     """Adding them up in bfloat16 would lose most of the later ones."""
     inputs, labels = INPUTS.repeat(300, 1).to(torch.bfloat16), LABELS.repeat(300)
-    learner = TorchLearner(make_context(), network().to(torch.bfloat16), (inputs, labels), (inputs, labels))
+    learner = TorchLearner(
+        make_context(), network().to(torch.bfloat16), (inputs, labels), (inputs, labels), keep_bfloat16=True
+    )
     one = TorchLearner(
-        make_context(), network().to(torch.bfloat16), (inputs[:23], labels[:23]), (inputs[:23], labels[:23])
+        make_context(),
+        network().to(torch.bfloat16),
+        (inputs[:23], labels[:23]),
+        (inputs[:23], labels[:23]),
+        keep_bfloat16=True,
     )
     weights = learner.initial_weights()
     assert learner.evaluate(weights).metrics["loss"] == pytest.approx(one.evaluate(weights).metrics["loss"], rel=0.01)

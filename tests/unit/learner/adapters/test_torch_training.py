@@ -122,9 +122,10 @@ def test_examples_that_fit_a_training_batch_are_evaluated_in_one_forward_pass(ma
     assert sizes == [23]
 
 
-def test_a_float16_model_is_converted_only_for_an_optimizer_that_needs_it(make_context):
+def test_a_stored_float16_model_is_converted_only_for_an_optimizer_that_needs_it(make_context):
     def train(model, inputs, optimizer):
-        learner = TorchLearner(make_context(), model, (inputs, LABELS), None, optimizer=optimizer)
+        context = replace(make_context(), widens_16_bits=False)
+        learner = TorchLearner(context, model, (inputs, LABELS), None, optimizer=optimizer)
         return learner.train(learner.initial_weights(), task()).weights
 
     expected = train(network().half().float(), INPUTS.half().float(), torch.optim.Adam)
