@@ -15,6 +15,23 @@ from tests.support.holds import Holds
 from tests.support.limited_runs import Notes, run_with
 from tests.support.local_runs import HELD, REAL_FEDERATION, Starter
 
+WIDE_LEARNER = """
+import numpy as np
+from metisfl_learner import Evaluation, Learner, TrainingResult
+
+class Wide(Learner):
+    train_examples = test_examples = 1
+
+    def initial_weights(self):
+        return {"w": np.zeros(1_000_000, np.float32)}
+
+    def train(self, weights, task):
+        return TrainingResult({"w": weights["w"] + 1}, examples=1)
+
+    def evaluate(self, weights):
+        return Evaluation(1, {"mean": float(weights["w"].mean())})
+"""
+
 
 @pytest.fixture
 def start(tmp_path: Path) -> Iterator[Starter]:
@@ -43,6 +60,27 @@ def test_a_disk_that_fails_in_mid_run(disk: Disk, start: Starter, holds: Holds, 
     ).finish()
     assert (status, err) == (0, "")
     assert "complete after 3 rounds" in out
+
+
+def test_a_disk_that_is_too_small_stops_the_run_before_its_first_round(disk: Disk, start: Starter) -> None:
+    (start.folder / "wide.py").write_text(WIDE_LEARNER)
+    output = str(disk.root / "out")
+    wide = ("--no-progress", "--set", "learner.entrypoint=wide:Wide", "--set", "termination.maxRounds=20")
+    status, out, err = start(*wide, "--set", "controller.keepVersions=20", output=output).finish()
+    assert status == 3, (out, err)
+    assert re.fullmatch(
+        rf"Error: the disk is too small: the run needs up to \d+\.\d MiB in {output}, which has room for \d+\.\d MiB; "
+        r"free another \d+\.\d MiB on that disk, or use a larger one; after fixing this, continue with: .*\n",
+        err,
+    )
+    assert not (disk.root / "out" / "models" / "v000001.safetensors").exists()
+
+    # Eight versions and the result fit, but a second set of versions would not.
+    for rounds in (8, 9):
+        fewer = ("--set", "controller.keepVersions=8", "--set", f"termination.maxRounds={rounds}")
+        status, out, err = start(*wide, *fewer, "--resume", output=output).finish()
+        assert (status, err) == (0, "")
+        assert f"complete after {rounds} rounds" in out
 
 
 class FillsAtTheEnd(Notes):

@@ -2375,8 +2375,9 @@ spec:
                           the federation is an aggregator's. Another Federation can continue from it with existingClaim.
                       size:
                         default: 1Gi
-                        description: Size of the volume. It must hold several versions of the model and the history. It can
-                          be increased later if the storage class allows volume expansion.
+                        description: Size of the volume. It must hold several versions of the model and the history. If it
+                          cannot, the controller stops before the first round, and names the size that would. It can be increased
+                          later if the storage class allows volume expansion.
                         maxLength: 20
                         pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                         type: string

@@ -50,6 +50,7 @@ from metisfl_controller.conductor.versions.serving import Serving
 from metisfl_controller.conductor.versions.update_writer import UpdateWriter
 from metisfl_controller.conductor.versions.upload_validation import UploadValidator
 from metisfl_controller.conductor.versions.versions import Versions
+from metisfl_controller.conductor.volume import VolumeCheck
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.output.delivery import Delivery, open_destination
@@ -234,6 +235,7 @@ def assemble_conductor(
         log=log,
     )
 
+    is_local = simulated or settings.user_actions  # Only `metisfl run` lets users act through the REST API.
     return Conductor(
         events=events,
         machine=machine,
@@ -243,6 +245,9 @@ def assemble_conductor(
         summation=summation,
         committed=committed,
         initial_model=initial_model,
+        volume=VolumeCheck(
+            specs=specs, committed=committed, in_cluster=not is_local, has_checkpoints=settings.checkpoints, log=log
+        ),
         ending=ending,
         registry=registry,
         connections=connections,

@@ -53,6 +53,7 @@ from metisfl_controller.conductor.summation.base import Summation
 from metisfl_controller.conductor.tables.table_work import TableWork
 from metisfl_controller.conductor.versions.upload_validation import UploadValidator
 from metisfl_controller.conductor.versions.versions import Versions
+from metisfl_controller.conductor.volume import VolumeCheck
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.output.delivery import Delivery
@@ -60,10 +61,11 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.values.names import group_of
+from metisfl_controller.rounds.values.tasks import Kind
 from metisfl_controller.settings import TICK_SECONDS
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import StateError
-from metisfl_controller.state.registry import Registry
+from metisfl_controller.state.registry import Learner, Registry
 from metisfl_controller.tracking.trackers import Trackers
 from metisfl_controller.transfers.frozen import FrozenUploads
 from metisfl_controller.transfers.uploads import Uploads
@@ -93,6 +95,7 @@ class Conductor:
     committed: CommittedState
     """Holds what is stored in the state directory."""
     initial_model: InitialModelAdoption
+    volume: VolumeCheck
     ending: Ending
 
     # The learners and their transfers.
@@ -198,6 +201,8 @@ class Conductor:
                 self.background.start(self.versions.begin(number, self.machine.started_at))
                 self.background.start(self.summation.begin())
             case m.Dispatch():
+                if command.task.kind is Kind.INITIALISE:
+                    self.background.start(self.volume.check_model_of(self.registry.learners[command.task.learner]))
                 self.dispatcher.send_task(command)
             case m.Fold():
                 self.background.start(self.versions.fold(command))
@@ -222,7 +227,7 @@ class Conductor:
             case m.AdoptInitialModel(task):
                 self.background.start(self.initial_model.adopt_upload(task))
             case m.AdoptGivenModel(learner):
-                self.background.start(self.initial_model.adopt_given(self.registry.learners[learner]))
+                self.background.start(self._adopt_given(self.registry.learners[learner]))
             case m.PlanAdopted():
                 self._put_latest_spec_into_effect()
             case m.TakeModel() | m.RequestEnded():
@@ -241,6 +246,10 @@ class Conductor:
                 self._report_missed_versions(command)
             case _:
                 assert_never(command)
+
+    async def _adopt_given(self, learner: Learner) -> None:
+        await self.volume.check_model_of(learner)
+        await self.initial_model.adopt_given(learner)
 
     async def _commit(self, command: m.CommitRound) -> None:
         """Turn the round's sums into the next version, and report Committed or a failure to the state machine."""
@@ -388,6 +397,7 @@ class Conductor:
         StateError."""
         if note := exclusion_note(self.federation.spec):
             self.log.info("%s", note)
+        await self.volume.start()
         await self.compilation.wait_for_engine()
         await self.privacy.start(self.registry.sources, is_group=self.federation.spec.parent is not None)
         if self.tables.sums is not None:

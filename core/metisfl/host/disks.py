@@ -9,6 +9,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryFile
 
+TOO_SMALL = "the disk is too small: "
+"""The beginning of the error of a controller whose disk cannot hold the run."""
+
 _FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 _ERRNOS = _FULL | {errno.EROFS, errno.EIO, errno.EFBIG}
 _SQLITE_CODES = frozenset(

@@ -32,8 +32,9 @@ class StorageSpec(SpecModel):
     Federation can continue from it with existingClaim."""
 
     size: Quantity = "1Gi"
-    """Size of the volume. It must hold several versions of the model and the history. It can be increased later if the
-    storage class allows volume expansion."""
+    """Size of the volume. It must hold several versions of the model and the history. If it cannot, the controller
+    stops before the first round, and names the size that would. It can be increased later if the storage class allows
+    volume expansion."""
 
     storage_class_name: ObjectName | None = None
     """StorageClass of the volume. By default, the cluster's default class. It can be changed until the volume

@@ -16,7 +16,7 @@ from metisfl.api.changes import EndingDocument
 from metisfl.display.formatting import training_time
 from metisfl.exits import LearnerExit
 from metisfl.faults import needs_new_run
-from metisfl.host.disks import DiskError
+from metisfl.host.disks import TOO_SMALL, DiskError
 from metisfl.host.files import write_text
 from metisfl.launcher.interrupts import Interrupted, Interrupts
 from metisfl.launcher.parent import Launcher
@@ -89,8 +89,7 @@ def run_federation(
                 try:
                     failure = _drive(session, supervisor)
                     if failure is not None:
-                        # If the disk fails, the processes that write to it fail first.
-                        folder.check_room()
+                        _check_disk(folder, failure)
                     record = _collect(session, federation)
                     refused_by = _first_failed(supervisor.ended_with(LearnerExit.POLICY), supervisor)
                     session.report_ending(_ending_document(folder, session, record, failure))
@@ -108,6 +107,14 @@ def run_federation(
             return replace(outcome, failed_process=failed, refused_by=refused_by, shown_warnings=session.warnings.shown)
         except Interrupted as interrupt:
             return _conclude_interrupted(session, folder, f"stopped by {interrupt}", time.monotonic() - began)
+
+
+def _check_disk(folder: RunFolder, failure: Failure) -> None:
+    """Raise DiskError if the disk has caused a failure. The processes that write to it notice that first."""
+    for line in failure.process.lines[-1:] if failure.process else ():
+        if TOO_SMALL in line:
+            raise DiskError(line[line.index(TOO_SMALL) :])
+    folder.check_room()
 
 
 def _preload(launcher: Launcher, federation: Federation, host: HostSettings, display: Display) -> None:
