@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 if TYPE_CHECKING:
-    from metisfl_driver.cluster import Progress
+    from metisfl.host.progress import Progress
     from metisfl_driver.cluster.access import Cluster
     from metisfl_driver.runs.interface import Run
 

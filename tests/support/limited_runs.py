@@ -36,6 +36,9 @@ class Notes:
     def note(self, text: str) -> None:
         self.texts.append(text)
 
+    def progress(self, step: str, done: int, total: int) -> None:
+        """Nothing to show."""
+
     def close(self) -> None:
         """Nothing to close."""
 

@@ -97,21 +97,22 @@ def restore(
       metisfl restore digits.tar -n hospital --claim digits-2 --size 20Gi
     """
     from metisfl.archive import ArchiveError, check_no_pickles, verify
+    from metisfl.host.progress import ReportingReader
     from metisfl.spec.fields import quantity_bytes
+    from metisfl_cli.copy_progress import copy_progress
 
     try:
         status = archive.stat()
-        manifest, _ = verify(archive)
-        if not trust:
-            with archive.open("rb") as file:
-                check_no_pickles(file)
+        with copy_progress() as progress, archive.open("rb") as file:
+            manifest, _ = verify(archive, progress)
+            if not trust:
+                check_no_pickles(ReportingReader(file, "checking the rule's state", progress))
     except ArchiveError as error:
         raise click.ClickException(f"{archive} cannot be restored: {error}") from error
     except OSError as error:
         raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
 
     with connected_cluster(kube_context, namespace) as cluster:
-        from metisfl_cli.copy_progress import copy_progress
         from metisfl_driver.cluster.federations import retry
         from metisfl_driver.cluster.pod_runtime import PodChoices
         from metisfl_driver.cluster.put.files import SourceError, stamp_of

@@ -102,6 +102,7 @@ def export(context: click.Context, /, files: tuple[Path, ...], **options: Any) -
     """
     require("learner", "threadpoolctl")
     from metisfl.display.formatting import size
+    from metisfl.display.status_line import status_line
     from metisfl_cli.learners import failures_shown, read_federation
     from metisfl_driver.prediction import PredictionError
 
@@ -120,7 +121,8 @@ def export(context: click.Context, /, files: tuple[Path, ...], **options: Any) -
     output = request.output
     try:
         result = _open_version(context, request, federation)
-        with _staging_folder(output) as staging, failures_shown():
+        with _staging_folder(output) as staging, failures_shown(), status_line() as show:
+            show("exporting the model")
             if federation is None or request.is_onnx:
                 instructions = _export_predictor(request, result, staging)
             else:
@@ -186,10 +188,11 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
 
     from metisfl.wire.model_choice import ModelChoiceError, WantedModel
     from metisfl.wire.model_files import chosen_model
+    from metisfl_cli.copy_progress import progress_lines
     from metisfl_cli.run_folders.exported_version import chosen_file, version_line
     from metisfl_driver.prediction import PredictionError
     from metisfl_driver.prediction.confined import confinement_of
-    from metisfl_driver.prediction.stored import is_unfinished, open_result
+    from metisfl_driver.prediction.stored import is_unfinished, note_large_model, open_result
 
     run = request.run
     version = request.version or "result"
@@ -202,7 +205,8 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
         if not (is_so_far or is_archive):
             run = chosen_model(run, chosen_file(run, version if run.is_dir() else request.version), model)
             model = None
-        result = context.with_resource(open_result(run, request.file, request.key, WantedModel(version, model)))
+        wanted = WantedModel(version, model)
+        result = context.with_resource(open_result(run, request.file, request.key, wanted, progress_lines()))
         result = replace(result, is_chosen_by_name=request.model is not None)
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
@@ -217,6 +221,7 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
         )
     result.provenance.note_other_python(_notify)
     click.echo(f"exporting {result.name}" if is_archive or is_so_far else version_line(run))
+    note_large_model(result, _notify)
     return result
 
 

@@ -14,6 +14,8 @@ from metisfl_cli.extras import require
 from metisfl_cli.options import model_option
 from metisfl_cli.parameters import parameters_option
 
+_LOADING = "loading the model and its code"
+
 
 def _model_options[F: Callable[..., Any]](command: F) -> F:
     """Add the arguments and options that both commands have."""
@@ -78,10 +80,12 @@ def predict(run: Path, data: Path, output: Path | None, threshold: float | None,
     # Predictions on a terminal show their own progress.
     status = nullcontext(lambda text: None) if output is None and sys.stdout.isatty() else status_line()
     with _prediction_errors(), status as show:
+        show(_LOADING)
+        from metisfl_cli.copy_progress import progress_lines
         from metisfl_driver.prediction.models import opened_request
         from metisfl_driver.prediction.python_api import predict_once
 
-        request = opened_request(run, **options)
+        request = opened_request(run, **options, progress=progress_lines())
         result = predict_once(request, data, destination, threshold, owns_process=True, progress=show)
     if output is not None:
         click.echo(f"wrote {result.examples} rows to {output}")
@@ -111,12 +115,13 @@ def evaluate(
       metisfl evaluate trained photos/test --json | jq .metrics
     """
     with _prediction_errors(), status_line() as show:
+        show(_LOADING)
+        from metisfl_cli.copy_progress import progress_lines
         from metisfl_driver.prediction.models import opened_request
         from metisfl_driver.prediction.python_api import evaluate_once
 
-        scores = evaluate_once(
-            opened_request(run, **options), data, threshold, by, importance=importance, owns_process=True, progress=show
-        )
+        request = opened_request(run, **options, progress=progress_lines())
+        scores = evaluate_once(request, data, threshold, by, importance=importance, owns_process=True, progress=show)
     click.echo(json.dumps(scores.as_json()) if as_json else str(scores))
 
 

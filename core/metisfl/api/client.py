@@ -19,6 +19,7 @@ from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundReques
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import ControllerApiError, HttpRequest, Response, StatusError
 from metisfl.host.downloads import SHA256_HEADER, save
+from metisfl.host.progress import Progress, reported, unreported
 
 type Version = int | Literal["best", "result"]
 
@@ -95,10 +96,14 @@ class ControllerClient[R: Response]:
             query["model"] = model
         return self._open(HttpRequest("GET", f"/v1/models/{name}", query))
 
-    def save_model(self, target: Path, version: Version | None = None, model: str | None = None) -> int:
+    def save_model(
+        self, target: Path, version: Version | None = None, model: str | None = None, progress: Progress = unreported
+    ) -> int:
         """Save a version as a file, and verify it. Returns its size in bytes. Also raises DownloadError and OSError."""
         with self.open_model(version, model=model) as response:
-            return save(response.chunks(), target, response.headers.get(SHA256_HEADER))
+            total = int(response.headers.get("Content-Length") or 0)
+            chunks = reported(response.chunks(), "saving the model", total, progress)
+            return save(chunks, target, response.headers.get(SHA256_HEADER))
 
     def open_archive(self) -> R:
         return self._open(HttpRequest("GET", "/v1/archive"))

@@ -1,7 +1,6 @@
 """Reads archives in one pass, and checks everything before it is used."""
 
 import hashlib
-import os
 import shutil
 import tarfile
 import tempfile
@@ -16,6 +15,7 @@ from metisfl.archive.rule_state import FLOWER_CONFIG, FLOWER_STRATEGY, RULE_PREF
 from metisfl.archive.writing import PIECE_BYTES, padded
 from metisfl.federation.fixed_fields import FixedValues
 from metisfl.host.durability import sync
+from metisfl.host.progress import Progress, ReportingReader, unreported
 from metisfl.user_code.kept_code import CodeHistory
 
 UNFINISHED = "restoring"
@@ -31,18 +31,18 @@ class ArchiveStream(Protocol):
     def read(self, size: int, /) -> bytes: ...
 
 
-def verify(path: Path) -> tuple[Manifest, str]:
+def verify(path: Path, progress: Progress = unreported) -> tuple[Manifest, str]:
     """Read and check a whole archive. Returns its manifest and its SHA-256. A temporary file holds the history
     meanwhile.
 
     Raises ArchiveError if the archive is invalid, and OSError if it cannot be read.
     """
     with path.open("rb") as file, tempfile.TemporaryDirectory() as folder:
-        hashed = _HashingReader(file)
+        hashed = _HashingStream(ReportingReader(file, "checking the archive", progress))
         history = Path(folder) / HISTORY
-        manifest = _read_archive(hashed, lambda member: history.open("xb") if member.name == HISTORY else None)
+        manifest = _read_archive(_Reader(hashed), lambda member: history.open("xb") if member.name == HISTORY else None)
         check_history(history, manifest)
-        return manifest, hashed.digest
+        return manifest, hashed.digest.hexdigest()
 
 
 def read_code(source: ArchiveStream) -> CodeHistory:
@@ -63,11 +63,11 @@ def read_fixed_fields(source: ArchiveStream) -> FixedValues:
 @contextmanager
 def _history_of(source: ArchiveStream) -> Iterator[Path]:
     """Read an archive up to its history, and yield a temporary file with that."""
-    hashed = _HashingReader(source)
+    reader = _Reader(source)
     with tempfile.TemporaryDirectory() as folder:
         history = Path(folder) / HISTORY
-        for member in _read_manifest(hashed).members:
-            _read_member(hashed, member, lambda member: history.open("xb") if member.name == HISTORY else None)
+        for member in _read_manifest(reader).members:
+            _read_member(reader, member, lambda member: history.open("xb") if member.name == HISTORY else None)
             if member.name == HISTORY:
                 break
         yield history
@@ -80,14 +80,14 @@ def check_no_pickles(source: ArchiveStream) -> None:
     """
     from metisfl.wire.tensor_files import read_header  # It imports NumPy, which would delay the start of commands.
 
-    hashed = _HashingReader(source)
-    members = _read_manifest(hashed).members
+    reader = _Reader(source)
+    members = _read_manifest(reader).members
     if not any(member.is_rule_state for member in members):
         return
     with tempfile.TemporaryDirectory() as folder:
         state = Path(folder) / "state"
         for member in members:
-            _read_member(hashed, member, lambda member: state.open("wb") if member.is_rule_state else None)
+            _read_member(reader, member, lambda member: state.open("wb") if member.is_rule_state else None)
             if not member.is_rule_state:
                 continue
             try:
@@ -102,23 +102,25 @@ def check_no_pickles(source: ArchiveStream) -> None:
                 )
 
 
-def unpack(source: ArchiveStream, directory: Path) -> Manifest:
+def unpack(source: ArchiveStream, directory: Path, *, durable: bool = True) -> Manifest:
     """Create a state directory from an archive, or leave the directory unchanged.
 
-    The unpacked files are durable when this returns. Raises ArchiveError, also if the directory already contains a
-    state, and OSError if it cannot be written.
+    With `durable`, the unpacked files are synced when this returns. Raises ArchiveError, also if the directory already
+    contains a state, and OSError if it cannot be written.
     """
     if (directory / HISTORY).exists() or (directory / MODELS).exists():
         raise ArchiveError(f"{directory} already contains the state of a federation")
 
     # Unpack into a folder of its own, and move the files into place once they have been checked.
     unfinished = directory / UNFINISHED
-    hashed = _HashingReader(source)
+    reader = _Reader(source)
     shutil.rmtree(unfinished, ignore_errors=True)
     (unfinished / MODELS).mkdir(parents=True)
     try:
-        manifest = _read_archive(hashed, lambda member: (unfinished / member.name).open("xb"))
+        manifest = _read_archive(reader, lambda member: (unfinished / member.name).open("xb"))
         check_history(unfinished / HISTORY, manifest)
+        for member in manifest.members if durable else ():
+            sync(unfinished / member.name)
         sync(unfinished / MODELS)
         for name in (MODELS, HISTORY):
             (unfinished / name).rename(directory / name)
@@ -133,16 +135,24 @@ def unpack(source: ArchiveStream, directory: Path) -> Manifest:
     return manifest
 
 
-class _HashingReader:
+class _HashingStream:
     """A source that computes the SHA-256 of everything that is read from it."""
 
     def __init__(self, source: ArchiveStream) -> None:
         self._source = source
-        self._digest = hashlib.sha256()
+        self.digest = hashlib.sha256()
 
-    @property
-    def digest(self) -> str:
-        return self._digest.hexdigest()
+    def read(self, size: int, /) -> bytes:
+        part = self._source.read(size)
+        self.digest.update(part)
+        return part
+
+
+class _Reader:
+    """Reads parts of known sizes from a source."""
+
+    def __init__(self, source: ArchiveStream) -> None:
+        self._source = source
 
     def exactly(self, size: int) -> bytes:
         """Read `size` bytes. Raises ArchiveError if there are fewer."""
@@ -151,7 +161,6 @@ class _HashingReader:
             part = self._source.read(size)
             if not part:
                 raise ArchiveError("it is incomplete")
-            self._digest.update(part)
             parts.append(part)
             size -= len(part)
         return b"".join(parts)
@@ -165,7 +174,7 @@ class _HashingReader:
         return not self._source.read(1)
 
 
-def _read_archive(source: _HashingReader, target: Callable[[Member], BinaryIO | None]) -> Manifest:
+def _read_archive(source: _Reader, target: Callable[[Member], BinaryIO | None]) -> Manifest:
     """Read an archive to its end, check its members against the manifest, and return the manifest.
 
     `target` opens the file to which a member is written, or returns None if the member is only to be checked.
@@ -181,7 +190,7 @@ def _read_archive(source: _HashingReader, target: Callable[[Member], BinaryIO | 
     return manifest
 
 
-def _read_manifest(source: _HashingReader) -> Manifest:
+def _read_manifest(source: _Reader) -> Manifest:
     size = _read_header(source, MANIFEST)
     if size > MAX_MANIFEST_BYTES:
         raise ArchiveError(f"its manifest has {size} bytes; at most {MAX_MANIFEST_BYTES} are allowed")
@@ -190,14 +199,14 @@ def _read_manifest(source: _HashingReader) -> Manifest:
     return manifest
 
 
-def _read_member(source: _HashingReader, member: Member, target: Callable[[Member], BinaryIO | None]) -> None:
+def _read_member(source: _Reader, member: Member, target: Callable[[Member], BinaryIO | None]) -> None:
     if _read_header(source, member.name) != member.bytes:
         raise ArchiveError(f"the size of {member.name} differs from the manifest")
     _copy_member(source, member, target(member))
     source.skip_padding(padded(member.bytes) - member.bytes)
 
 
-def _read_header(source: _HashingReader, name: str) -> int:
+def _read_header(source: _Reader, name: str) -> int:
     """Read the header of the next member, which must be a regular file with this name. Returns its size."""
     block = source.exactly(tarfile.BLOCKSIZE)
     try:
@@ -209,7 +218,7 @@ def _read_header(source: _HashingReader, name: str) -> int:
     return info.size
 
 
-def _copy_member(source: _HashingReader, member: Member, file: BinaryIO | None) -> None:
+def _copy_member(source: _Reader, member: Member, file: BinaryIO | None) -> None:
     """Read a member's content and check its digest. If there is a `file`, write the content to it, and close it."""
     digest = hashlib.sha256()
     remaining_bytes = member.bytes
@@ -224,6 +233,3 @@ def _copy_member(source: _HashingReader, member: Member, file: BinaryIO | None) 
                 file.write(piece)
         if digest.hexdigest() != member.sha256:
             raise ArchiveError(f"{member.name} is damaged: its SHA-256 is {digest.hexdigest()}, not {member.sha256}")
-        if file is not None:
-            file.flush()
-            os.fsync(file.fileno())

@@ -2,7 +2,7 @@
 
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 
 _QUIET_SECONDS = 1.0
@@ -18,20 +18,25 @@ def status_line() -> Iterator[Callable[[str], None]]:
     if not sys.stderr.isatty():
         yield lambda text: None
         return
-    from rich.console import Console
+    from rich.console import Console, RenderableType
     from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
     from metisfl.display.formatting import printable
 
+    began = time.monotonic()
+
+    class Line(Progress):
+        def get_renderables(self) -> Iterable[RenderableType]:
+            return super().get_renderables() if time.monotonic() - began >= _QUIET_SECONDS else ()
+
     columns = (SpinnerColumn(), TextColumn("{task.description}", markup=False), TimeElapsedColumn())
     console = Console(stderr=True, soft_wrap=True)
-    line = Progress(*columns, console=console, transient=True, redirect_stdout=sys.stdout.isatty())
+    line = Line(*columns, console=console, transient=True, redirect_stdout=sys.stdout.isatty())
     task = line.add_task("", total=None)
-    began = time.monotonic()
 
     def show(text: str) -> None:
         line.update(task, description=printable(text))
-        if not line.live.is_started and time.monotonic() - began >= _QUIET_SECONDS:
+        if not line.live.is_started:
             shown.enter_context(line)
 
     with ExitStack() as shown:

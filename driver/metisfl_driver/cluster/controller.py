@@ -20,8 +20,8 @@ from metisfl.federation.names import controller_name, token_secret
 from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER, save
 from metisfl.host.durability import sync
 from metisfl.host.files import renaming, unfinished_path
+from metisfl.host.progress import Progress, reported
 from metisfl.user_code.kept_code import CodeHistory
-from metisfl_driver.cluster import Progress
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import holds, main_condition
@@ -32,8 +32,6 @@ _PORT = 8080
 _NOT_REACHED = "error trying to reach service"
 """How the API server reports that it cannot connect to a pod that is ready."""
 _NOT_LISTENING = "connection refused"
-_QUIET_BYTES = 32 << 20
-"""Downloads up to this size report no progress."""
 
 
 def fetch_model(
@@ -60,14 +58,8 @@ def fetch_model(
 
 
 def _download(stream: Stream, report: Progress) -> Iterator[bytes]:
-    """Yield the body of a response, and report how much of a large one has arrived."""
-    total = int(stream.headers.get("Content-Length", 0))
-    done = 0
-    for chunk in stream.chunks():
-        done += len(chunk)
-        if total > _QUIET_BYTES:
-            report("downloading", done, total)
-        yield chunk
+    """Return the body of a response, and report how much of a large one has arrived."""
+    return reported(stream.chunks(), "downloading", int(stream.headers.get("Content-Length", 0)), report)
 
 
 def _stated_version(response: Stream) -> int | None:
@@ -100,7 +92,7 @@ def fetch_archive(cluster: Cluster, name: str, target: Path, report: Progress) -
     with renaming(partial_file, target):
         with stream:
             save(_download(stream, report), partial_file, None)
-        manifest_and_sha256 = verify(partial_file)
+        manifest_and_sha256 = verify(partial_file, report)
     sync(target.parent)
     return manifest_and_sha256
 

@@ -9,7 +9,7 @@ from metisfl.archive.manifest import HISTORY, MODELS
 from metisfl.archive.reading import UNFINISHED
 from metisfl.archive.writing import padded
 from metisfl.federation.names import PLAN_ANNOTATION, controller_name
-from metisfl_driver.cluster import Progress
+from metisfl.host.progress import Progress
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import state_loss

@@ -34,5 +34,8 @@ class Display(Protocol):
     def note(self, text: str) -> None:
         """Show a line that the user must not miss, such as a restart."""
 
+    def progress(self, step: str, done: int, total: int) -> None:
+        """Show how far the work on a large file is, as a `Progress` does. This can be called before `open`."""
+
     def close(self) -> None:
         """Stop showing the run. This can be called twice."""

@@ -14,6 +14,7 @@ from rich.text import Text
 from metisfl.api import EvaluatorDocument, FederationDocument, FederationState, LearnerDocument
 from metisfl.display.estimate import time_left
 from metisfl.display.formatting import compiling, duration, goal, has_problem, shape, size, state_name, training_time
+from metisfl.display.progress_lines import ProgressLines
 from metisfl.display.rows import partial_coverage
 from metisfl.display.training import training_line
 from metisfl.display.work import first_advice, timing
@@ -63,6 +64,7 @@ class LiveDisplay:
         self._console = console
         self._live: Live | None = None
         self._federation: Federation | None = None
+        self._progress_lines = ProgressLines(lambda line: console.print(Text(line, style="dim"), soft_wrap=True))
 
     def open(self, federation: Federation, output: str) -> None:
         self._federation = federation
@@ -80,6 +82,9 @@ class LiveDisplay:
 
     def note(self, text: str) -> None:
         self._console.print(Text(text, style="yellow"), soft_wrap=True)
+
+    def progress(self, step: str, done: int, total: int) -> None:
+        self._progress_lines(step, done, total)
 
     def close(self) -> None:
         if self._live:

@@ -6,6 +6,7 @@ from typing import Any
 from rich.console import Console, Group, RenderableType
 from rich.text import Text
 
+from metisfl.display.progress_lines import ProgressLines
 from metisfl.display.training import training_line
 from metisfl.spec import Federation
 from metisfl_driver.display.interface import Snapshot
@@ -24,6 +25,7 @@ class NotebookDisplay:
         self._output: Any = None
         self._notes: list[Text] = []
         self._shown: RenderableType = ""
+        self._progress_lines = ProgressLines(lambda line: self._add_note(Text(line, style="dim")))
 
     def open(self, federation: Federation, output: str) -> None:
         self._federation = federation
@@ -40,6 +42,9 @@ class NotebookDisplay:
 
     def note(self, text: str) -> None:
         self._add_note(Text(text, style="yellow"))
+
+    def progress(self, step: str, done: int, total: int) -> None:
+        self._progress_lines(step, done, total)
 
     def close(self) -> None:
         """Do nothing, so that the last state stays visible in the notebook."""

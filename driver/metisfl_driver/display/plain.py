@@ -2,6 +2,7 @@
 
 import re
 from datetime import datetime, timedelta
+from functools import partial
 
 from rich.console import Console
 
@@ -10,6 +11,7 @@ from metisfl.api.documents import LearnerState
 from metisfl.api.reasons import RunReason
 from metisfl.display.estimate import time_left
 from metisfl.display.formatting import compiling, duration, evaluators_name, goal, shape, state_name, training_name
+from metisfl.display.progress_lines import ProgressLines
 from metisfl.display.rows import partial_coverage
 from metisfl.display.training import training_line
 from metisfl.display.work import first_advice, work_summary
@@ -49,6 +51,9 @@ class QuietDisplay:
     def note(self, text: str) -> None:
         _print(self._console, text)
 
+    def progress(self, step: str, done: int, total: int) -> None:
+        """Nothing to show."""
+
     def close(self) -> None:
         """Nothing to close."""
 
@@ -74,6 +79,7 @@ class PlainDisplay(QuietDisplay):
         self._not_joined: list[str] = []
         self._work_shown_at: datetime | None = None
         self._given_advice: set[str] = set()
+        self._progress_lines = ProgressLines(partial(_print, console))
 
     def open(self, federation: Federation, output: str) -> None:
         super().open(federation, output)
@@ -99,6 +105,9 @@ class PlainDisplay(QuietDisplay):
         self._show_new_rounds(snapshot)
         self._show_state(document)
         self._show_work(snapshot)
+
+    def progress(self, step: str, done: int, total: int) -> None:
+        self._progress_lines(step, done, total)
 
     def _show_work(self, snapshot: Snapshot) -> None:
         """Print a line at intervals while learners are at long work."""

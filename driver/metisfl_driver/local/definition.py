@@ -183,7 +183,7 @@ class Definition:
         resumed = folder if resume else None
         federation = with_seed(self.with_masks(resumed).federation, resumed, archive)
         page_port = earlier_page_port(folder) if resume else 0
-        uid = prepare_run(folder, federation, resume, archive, trust=trust)
+        uid = prepare_run(folder, federation, resume, archive, trust=trust, progress=display.progress)
         if key_file is not None:
             create_key(key_file)
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from metisfl.api import (
     FederationDocument,
     FederationState,
+    ModelDocument,
     RoundDocument,
 )
 from metisfl.api.access import page_address
@@ -21,6 +22,7 @@ from metisfl.api.client import ControllerClient, read_token
 from metisfl.api.rounds import RoundLog
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import ControllerApiError, HttpTransport, Response, http_client
+from metisfl.display.formatting import size
 from metisfl.display.warnings import NewWarnings, during_run
 from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.errors import EncryptionError
@@ -28,6 +30,7 @@ from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.exits import LearnerExit
 from metisfl.host.disks import disk_errors
 from metisfl.host.downloads import DownloadError
+from metisfl.host.progress import is_large
 from metisfl.sites.outcome import FINISHING_FILE
 from metisfl.spec import Federation
 from metisfl.text import listed, plural
@@ -42,6 +45,7 @@ from metisfl_driver.local.folder.address import SiteAddress
 from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.preparation import prepare_groups
 from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_driver.local.folder.saved_models import save_from_folder
 from metisfl_driver.local.plan import CONTROLLER, Endpoints, HostSettings, controller_launch, learner_launches
 from metisfl_driver.local.processes.restarts import decide_controller, decide_evaluator, decide_learner
 from metisfl_driver.local.processes.supervisor import Launch, Supervisor
@@ -144,6 +148,8 @@ class Session:
 
     def start(self) -> None:
         """Start the controller, and then the learners once it listens."""
+        if is_large(stored_bytes := self._folder.model_bytes()):
+            self._display.progress(f"loading the stored model, {size(stored_bytes)}", 0, 0)
         self._supervisor.start(self._controller_launch(None), decide_controller)
         # Import the HTTP libraries while the controller starts, because ControllerClient will need them. httpx would
         # only import httpcore at its first use.
@@ -370,7 +376,7 @@ class Session:
         except ControllerApiError:
             return None
         for file, model in self._folder.models_to_save(record.document, record.models).items():
-            self._save_model(file, model)
+            self._save_model(file, model, record.models)
         return record
 
     def report_ending(self, ending: EndingDocument) -> None:
@@ -398,13 +404,20 @@ class Session:
         except ControllerApiError:
             return None
 
-    def _save_model(self, file: Path, model: ModelId) -> None:
-        """Download a model into `file`. On failure, show and keep the reason."""
+    def _save_model(self, file: Path, model: ModelId, stored: Sequence[ModelDocument]) -> None:
+        """Save a model as `file`. On failure, show and keep the reason."""
         assert self._client is not None
+
+        def progress(_step: str, done: int, total: int) -> None:
+            self._display.progress(f"saving {file.relative_to(self._folder.root)}", done, total)
+
         try:
             key = None if self._host.model_key is None else ModelKey.read(self._host.model_key)
-            with disk_errors(self._folder.root), decrypting(file, key, model.version) as destination:
-                self._client.save_model(destination, model.version, model.name)
+            readable = stored if key is None else ()
+            with disk_errors(self._folder.root):
+                if not save_from_folder(self._folder, file, model, self.saved, readable, progress):
+                    with decrypting(file, key, model.version) as destination:
+                        self._client.save_model(destination, model.version, model.name, progress)
         except (ControllerApiError, DownloadError, EncryptionError, ModelKeyError, OSError) as error:
             self.unsaved = f"{file.name} could not be saved: {error}"
             self._display.note(self.unsaved)

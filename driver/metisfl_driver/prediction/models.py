@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 from metisfl.api.analyses import TreesResult
 from metisfl.exits import DataError
 from metisfl.host.extras import TABLES, lacking
+from metisfl.host.progress import Progress, unreported
 from metisfl.sites.floors import MIN_COUNT
 from metisfl.spec.derived import Recipe, input_columns, read_table, recipe_of
 from metisfl.tables.preparation import Preparation, is_missing
@@ -80,10 +81,12 @@ def opened_request(
     *,
     is_current: bool,
     model: str | None = None,
+    progress: Progress = unreported,
 ) -> Iterator[ModelRequest]:
     """Yield the request for the arguments of `metisfl.predict`. Raises PredictionError."""
     project_path = Path(project) if project else None
-    with open_result(Path(run), project_path, Path(key) if key else None, WantedModel("result", model)) as result:
+    key_file = Path(key) if key else None
+    with open_result(Path(run), project_path, key_file, WantedModel("result", model), progress) as result:
         yield ModelRequest(result, dict(parameters or {}), analysis, is_current)
 
 

@@ -26,7 +26,13 @@ from metisfl_driver.prediction.output import check_output
 from metisfl_driver.prediction.process import Launch, Listener, SharedProcess, load_here
 from metisfl_driver.prediction.reads import FileReads, absolute_path
 from metisfl_driver.prediction.scores import Scores
-from metisfl_driver.prediction.stored import Provenance, is_unfinished, open_result, warn_of_global_model
+from metisfl_driver.prediction.stored import (
+    Provenance,
+    is_unfinished,
+    note_large_model,
+    open_result,
+    warn_of_global_model,
+)
 
 _process = SharedProcess()
 """All calls share one child, which imports the frameworks once. Each call loads its model anew."""
@@ -178,6 +184,7 @@ def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_pro
     notify(f"using {request.result.full_name}")
     if labelled and request.coverage_note:
         notify(request.coverage_note)
+    note_large_model(request.result, notify)
 
     launch = Launch.of(request.result, paths_of(data))
     confinement = launch.confinement

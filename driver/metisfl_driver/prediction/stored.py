@@ -14,11 +14,13 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.archive import ArchiveError
 from metisfl.archive.history import stored_statistics
 from metisfl.archive.manifest import HISTORY
+from metisfl.display.formatting import size
 from metisfl.display.rows import coverage_of, partial_coverage
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
+from metisfl.host.progress import Progress, is_large, unreported
 from metisfl.launcher.parent import temporary_folder
 from metisfl.result import is_untrained
 from metisfl.sites.outcome import (
@@ -184,6 +186,13 @@ class StoredResult:
         return self.name
 
 
+def note_large_model(result: StoredResult, notify: Notify) -> None:
+    """Say that the result's model is about to be loaded, if it is large enough for that to take a while."""
+    with suppress(OSError):  # Reading the weights reports a missing file.
+        if result.model and is_large(nbytes := result.model.stat().st_size):
+            notify(f"loading the model, {size(nbytes)}")
+
+
 def warn_of_global_model(name: str, model: Path, notify: Notify) -> None:
     """Warn if a file that was not chosen as the global model is that of a version with named models. Raises OSError."""
     with model.open("rb") as file:
@@ -193,7 +202,11 @@ def warn_of_global_model(name: str, model: Path, notify: Notify) -> None:
 
 @contextmanager
 def open_result(
-    path: Path, project: Path | None, key_file: Path | None, wanted: WantedModel = RESULT
+    path: Path,
+    project: Path | None,
+    key_file: Path | None,
+    wanted: WantedModel = RESULT,
+    progress: Progress = unreported,
 ) -> Iterator[StoredResult]:
     """Yield the result in a run's folder, in an archive or in a model's file. Raises PredictionError.
 
@@ -207,10 +220,10 @@ def open_result(
     with ExitStack() as stack:
         try:
             if path.is_file() and tarfile.is_tarfile(path):
-                with closing(ArchiveRun(path)) as archive:
+                with closing(ArchiveRun(path, progress)) as archive:
                     result = _result_in_archive(archive, project or Path.cwd(), key_file, wanted, stack)
             elif is_unfinished(path):
-                result = _result_so_far(path, project, key_file, wanted, stack)
+                result = _result_so_far(FolderRun(path, progress), path, project, key_file, wanted, stack)
             else:
                 result = _result_in_files(path, project, wanted.name)
         except OSError as error:
@@ -260,10 +273,9 @@ def _result_in_files(path: Path, project: Path | None, name: str | None) -> Stor
 
 
 def _result_so_far(
-    path: Path, project: Path | None, key_file: Path | None, wanted: WantedModel, stack: ExitStack
+    run: FolderRun, path: Path, project: Path | None, key_file: Path | None, wanted: WantedModel, stack: ExitStack
 ) -> StoredResult:
     """Return the result of a run that was interrupted or goes on."""
-    run = FolderRun(path)
     known = Provenance.of_run(run.folder)
     if key_file is None and run.encrypts_models:
         origin = Origin.read(run.folder)

@@ -16,11 +16,12 @@ from metisfl.archive import ArchiveError, Manifest
 from metisfl.display.work import work_lines
 from metisfl.encryption.keys import ModelKey
 from metisfl.federation.default_masks import as_running
+from metisfl.host.progress import Progress
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.wire.model_choice import WantedModel
-from metisfl_driver.cluster import Progress, controller, federations, formatting
+from metisfl_driver.cluster import controller, federations, formatting
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis
 from metisfl_driver.cluster.logs import located, read_log, readable

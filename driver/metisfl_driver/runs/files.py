@@ -15,6 +15,7 @@ from metisfl.archive import ArchiveError, Manifest, unpack
 from metisfl.archive.history import stored_code, stored_results, stored_statistics
 from metisfl.archive.manifest import HISTORY
 from metisfl.encryption.keys import ModelKey
+from metisfl.host.progress import Progress, ReportingReader, unreported
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.wire.model_choice import WantedModel
 from metisfl_controller.state.records import StateError
@@ -47,13 +48,15 @@ class ResultsFile(Run):
 class ArchiveRun(StoredRun):
     """An archive, which is checked and unpacked into a temporary folder until it is closed."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, progress: Progress = unreported) -> None:
+        super().__init__(progress)
         self._path = path
         self._code: CodeHistory | None = None
         with ExitStack() as stack, self._reading():
             self._state = Path(stack.enter_context(TemporaryDirectory(prefix="metisfl-")))
             with path.open("rb") as file:
-                self.manifest: Manifest = unpack(file, self._state)
+                source = ReportingReader(file, "unpacking the archive", progress)
+                self.manifest: Manifest = unpack(source, self._state, durable=False)
             self._temporary = stack.pop_all()
 
     def __str__(self) -> str:

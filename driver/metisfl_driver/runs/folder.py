@@ -24,6 +24,7 @@ from metisfl.archive.manifest import HISTORY, MODELS
 from metisfl.display.work import work_lines
 from metisfl.faults import next_step
 from metisfl.host.downloads import save
+from metisfl.host.progress import Progress, reported, unreported
 from metisfl.spec import Federation, SpecError, load_federation
 from metisfl.spec.best import baseline_criterion
 from metisfl.text import listed
@@ -58,7 +59,8 @@ _POLL_SECONDS = 0.5
 class FolderRun(StoredRun):
     """The output folder of a run on this machine, or a folder to which a run's results were downloaded."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, progress: Progress = unreported) -> None:
+        super().__init__(progress)
         self.folder = RunFolder.existing(path.absolute())
 
     def __str__(self) -> str:
@@ -320,8 +322,8 @@ class FolderRun(StoredRun):
                 learners = {name for record in store.history.rounds() for name in (*record.contributed, *record.lost)}
                 plan = plan_of(self.folder.partitions.current(spec), spec, learners)
                 with closing(export(store, self.name, self.identity.uid, plan)) as archive:
-                    save(archive.content(), target, None)
-            return verify(target)
+                    save(reported(archive.content(), "writing the archive", archive.size, self._progress), target, None)
+            return verify(target, self._progress)
         except ArchiveError as error:
             raise RunAccessError(f"the state in {self} is damaged: {error}") from error
 

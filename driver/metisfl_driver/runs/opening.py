@@ -16,8 +16,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from metisfl.host.extras import lacking
+from metisfl.host.progress import Progress, unreported
 from metisfl.spec.fields import NAME_PATTERN
-from metisfl_driver.cluster import Progress
 from metisfl_driver.runs import RunAccessError
 from metisfl_driver.runs.interface import Run
 
@@ -30,13 +30,13 @@ def open_run(
     *,
     notify: Callable[[str], None],
     prefer_path: bool = False,
-    progress: Progress = lambda *_: None,
+    progress: Progress = unreported,
 ) -> Iterator[Run]:
     """Yield the run that `argument` names. Raises RunAccessError and ClusterError.
 
     `notify` is told which reading is used if there are two. With `prefer_path`, that is the path, and the cluster is
     not asked. Scripts rely on this for `metisfl results`, `statistics` and `offer`. `progress` is told of large
-    downloads from a cluster.
+    files that are read or written.
     """
     path = Path(argument)
     if namespace or context:
@@ -45,7 +45,8 @@ def open_run(
         is_path = True
     else:
         is_path = _holds_run(path) and (prefer_path or not _is_in_cluster(argument, notify))
-    with closing(_run_at(argument) if is_path else _run_in_cluster(argument, namespace, context, progress)) as run:
+    run = _run_at(argument, progress) if is_path else _run_in_cluster(argument, namespace, context, progress)
+    with closing(run):
         yield run
 
 
@@ -65,19 +66,19 @@ def _holds_run(path: Path) -> bool:
         return False
 
 
-def _run_at(argument: str) -> Run:
+def _run_at(argument: str, progress: Progress) -> Run:
     from metisfl_driver.runs.files import ArchiveRun, ResultsFile
     from metisfl_driver.runs.folder import FolderRun
 
     path = Path(argument)
     if path.exists() and not path.is_dir():
-        return ResultsFile(path) if path.suffix.lower() == ".json" else ArchiveRun(path)
+        return ResultsFile(path) if path.suffix.lower() == ".json" else ArchiveRun(path, progress)
     if not _holds_run(path):
         raise RunAccessError(
             f"'{argument}' is neither the name of a Federation nor the folder or archive of a run; `metisfl run` "
             "writes to the folder of its option --output, or else to a new one in metisfl-runs"
         )
-    return FolderRun(path)
+    return FolderRun(path, progress)
 
 
 def _run_in_cluster(name: str, namespace: str | None, context: str | None, progress: Progress) -> Run:

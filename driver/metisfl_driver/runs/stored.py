@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.keys import ModelKey
 from metisfl.host.downloads import save
+from metisfl.host.progress import Progress, reported
 from metisfl.result import ONLY_UNTRAINED, choose_result
 from metisfl.wire.model_choice import ModelChoiceError, WantedModel, choose_model
 from metisfl.wire.tensor_files import PIECE_BYTES
@@ -19,7 +20,10 @@ if TYPE_CHECKING:
 
 
 class StoredRun(Run):
-    """Reads models from a copy of the state."""
+    """Reads models from a copy of the state. `progress` is told of large files."""
+
+    def __init__(self, progress: Progress) -> None:
+        self._progress = progress
 
     def store(self) -> AbstractContextManager[Store]:
         """Open a copy of the run's committed state, because opening a Store locks and changes its directory."""
@@ -59,6 +63,7 @@ class StoredRun(Run):
             content.open("rb") if isinstance(content, Path) else content as file,
             decrypting(target, key, version) as destination,
         ):
+            step = f"reading version {version}"
             pieces = iter(partial(file.read, PIECE_BYTES), b"")
-            save(pieces, destination, chosen.published.sha256)
+            save(reported(pieces, step, chosen.published.bytes, self._progress), destination, chosen.published.sha256)
         return version

@@ -1,7 +1,6 @@
 """What `metisfl.submit` returns."""
 
 import os
-import shutil
 import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
@@ -18,6 +17,7 @@ from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.faults import next_step
 from metisfl.host.downloads import DownloadError
 from metisfl.host.files import make_private_folder, write_text
+from metisfl.host.progress import Progress
 from metisfl.spec import SpecError
 from metisfl.wire.model_choice import ModelId, WantedModel
 from metisfl_driver.cluster import federations, formatting
@@ -27,6 +27,7 @@ from metisfl_driver.cluster.watching import ClusterSource, Watch
 from metisfl_driver.display.choice import display_for
 from metisfl_driver.local.definition import RUNS
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, new_folder
+from metisfl_driver.local.folder.saved_models import save_from_folder
 from metisfl_driver.local.python_api import RunError, RunResult, result_of
 from metisfl_driver.local.results.outcome import result_lines
 from metisfl_driver.local.results.report import write_report
@@ -131,7 +132,7 @@ class SubmittedFederation:
                 self._warn_of_earlier_result(resource)
 
             root = Path(output) if output else new_folder(RUNS, f"{self.name}-{datetime.now():%Y%m%d-%H%M%S}")
-            return self._download(root.absolute(), model_key)
+            return self._download(root.absolute(), model_key, display.progress)
 
     def logs(self, learner: str | None = None, *, tail: int = 200, previous: bool = False) -> str:
         """Return the last `tail` lines of the controller's log. To read a learner's log instead, pass its name as
@@ -169,23 +170,21 @@ class SubmittedFederation:
             stacklevel=3,
         )
 
-    def _download(self, root: Path, key: ModelKey | None) -> RunResult:
+    def _download(self, root: Path, key: ModelKey | None, progress: Progress) -> RunResult:
         """Download the models and documents of a complete federation into `root`, and write its report."""
         make_private_folder(root)
         # An existing federation.yaml may be the user's own, so it is not replaced.
         users_file = root / "federation.yaml"
         folder = RunFolder(root, given=users_file if users_file.exists() else None)
 
-        run = ClusterRun(self._cluster, self.name)
+        run = ClusterRun(self._cluster, self.name, progress)
         record = run.record()
         versions = folder.models_to_save(record.document, record.models)
-        downloaded: dict[ModelId, Path] = {}
+        saved: dict[Path, ModelId] = {}
         for file, model in versions.items():
-            if model in downloaded:
-                shutil.copy(downloaded[model], file)
-            else:
+            if not save_from_folder(folder, file, model, saved):
                 run.save_model(WantedModel(*model), file, key)
-                downloaded[model] = file
+            saved[file] = model
         if folder.model in versions:
             if is_encrypted(folder.model):
                 warnings.warn(f"{folder.model} is encrypted; to read it, call wait(key='model.key')", stacklevel=3)

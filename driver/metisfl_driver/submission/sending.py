@@ -8,8 +8,9 @@ from pathlib import Path, PurePosixPath
 
 from metisfl.federation.default_masks import contributors_in_status, for_existing_study, for_new_study
 from metisfl.federation.names import LABEL_QUEUE, create_key_secret_command, mounted_key_secret
+from metisfl.host.progress import Progress
 from metisfl.spec import Federation, SpecError
-from metisfl_driver.cluster import Progress, federations
+from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
 from metisfl_driver.cluster.pod_runtime import PodChoices

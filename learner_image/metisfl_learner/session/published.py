@@ -2,7 +2,6 @@
 
 import asyncio
 import hashlib
-import shutil
 import tempfile
 from pathlib import Path
 from typing import BinaryIO
@@ -13,6 +12,7 @@ import grpc.aio
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.keys import ModelKey
 from metisfl.host.files import remove_left_overs, replacing
+from metisfl.host.links import duplicate, link_if_large
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import BEST_FILE, COMPARISON_FILE, FINAL_FILE, MODEL_FILE
@@ -117,8 +117,10 @@ class ModelOutput:
             await self._fetch(client, lease_id, stop.best if has_best else stop.published, self._file)
             (self.folder / COMPARISON_FILE).unlink(missing_ok=True)  # It is about the model that was replaced.
             if has_best:
-                await asyncio.to_thread(self._copy_as_best)
+                await asyncio.to_thread(duplicate, self._file, self._best_file)
                 await self._fetch(client, lease_id, stop.published, final_file)
+                if stop.best == stop.published:
+                    link_if_large(self._file, final_file)
             else:
                 # These files of an earlier end would be preferred to the model.
                 self._best_file.unlink(missing_ok=True)
@@ -134,10 +136,6 @@ class ModelOutput:
         self.result = "; ".join(result for _, result in self._fetched.values())
         if has_best and stop.best.version != self.version:
             self.result += f"; the run's result is version {stop.best.version}"
-
-    def _copy_as_best(self) -> None:
-        with self._file.open("rb") as result, replacing(self._best_file) as best:
-            shutil.copyfileobj(result, best)
 
     async def _fetch(self, client: GrpcClient, lease_id: str, published: pb.PublishedModel, file: Path) -> None:
         """Download a version into a file, unless an earlier attempt has done so. Also raises OSError."""

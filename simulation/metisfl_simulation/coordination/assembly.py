@@ -14,6 +14,7 @@ from multiprocessing.connection import Connection
 
 from metisfl.archive.manifest import FROZEN_FILE, HISTORY
 from metisfl.display.formatting import compiling
+from metisfl.display.progress_lines import ProgressLines
 from metisfl.display.warnings import WIDENED_NOTE, NewWarnings
 from metisfl.extensions.loading import ExtensionError
 from metisfl.federation.earlier_defaults import began_with_earlier_defaults, with_earlier_defaults
@@ -205,6 +206,7 @@ class Coordination:
             tally=self._tally,
             seconds=time.monotonic() - self._began,
             failure=failure,
+            progress=ProgressLines(lambda line: self._send(replace(self._status(), activity=line))),
         )
 
     def _setup(self) -> jobs.Setup:

@@ -1,6 +1,6 @@
 """Writes the files of a simulation that has ended: those of a run, and the summary."""
 
-import shutil
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -8,9 +8,12 @@ import numpy as np
 from metisfl.api.changes import evaluated_version
 from metisfl.api.reasons import RunReason
 from metisfl.host.files import replacing, write_text
+from metisfl.host.progress import Progress, reported
 from metisfl.wire.model_choice import ModelId
+from metisfl.wire.tensor_files import PIECE_BYTES
 from metisfl_controller.conductor.view import ConductorView
 from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_driver.local.folder.saved_models import save_from_folder
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.report import write_report
 from metisfl_driver.local.run import Failure, conclude
@@ -32,12 +35,16 @@ async def write_results(
     tally: Tally,
     seconds: float,
     failure: Failure | None,
+    progress: Progress,
 ) -> Ended:
     """Write the results of a simulation that took `seconds` of real time. Raises OSError and StateError."""
     record = await _record(view, scenario, folder)
     versions = folder.models_to_save(record.document, record.models) if scenario.training else {}
+    saved: dict[Path, ModelId] = {}
     for model_file, model in versions.items():
-        await _save_version(view, model, model_file)
+        if not save_from_folder(folder, model_file, model, saved, record.models, progress):
+            await _save_version(view, model, model_file, progress)
+        saved[model_file] = model
 
     never_chosen = {
         name: np.flatnonzero(~tally.chosen[rows.start : rows.stop]) for name, rows in scenario.clients.ranges.items()
@@ -82,14 +89,16 @@ async def _record(view: ConductorView, scenario: Scenario, folder: RunFolder) ->
     )
 
 
-async def _save_version(view: ConductorView, model: ModelId, file: Path) -> None:
+async def _save_version(view: ConductorView, model: ModelId, file: Path, progress: Progress) -> None:
     """Write the published file of a model to `file`."""
     version = await view.read(lambda history: history.version(model.version))
     assert version is not None
-    content = view.model_file(view.models_of(version)[model.name])
+    stored = view.models_of(version)[model.name]
+    content = view.model_file(stored)
     source = content.open("rb") if isinstance(content, Path) else content
     with source, replacing(file) as target:
-        shutil.copyfileobj(source, target)
+        pieces = iter(partial(source.read, PIECE_BYTES), b"")
+        target.writelines(reported(pieces, f"saving {file.name}", stored.published.bytes, progress))
 
 
 def _seconds_to_target(record: RunRecord, epoch: float) -> float | None:

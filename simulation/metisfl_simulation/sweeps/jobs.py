@@ -103,7 +103,7 @@ class _Relay(SimulationProgress):
     def open(self, *_: object) -> None:
         """Do nothing, because the sweep has one display for all runs."""
 
-    show_address = close = open
+    show_address = progress = close = open
 
     def _send(self, message: Status | Note) -> None:
         with suppress(OSError):  # If the sweep is gone, the run is being interrupted.

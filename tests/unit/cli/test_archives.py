@@ -79,10 +79,12 @@ def test_an_archive_is_saved_once_it_is_verified(server: ApiServer, metisfl: Met
 def test_a_large_download_shows_its_progress(
     server: ApiServer, metisfl: Metisfl, file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("metisfl_driver.cluster.controller._QUIET_BYTES", 0)
+    monkeypatch.setattr("metisfl.host.progress.QUIET_BYTES", 0)
     server.answers = {OBJECT: federation(), PROXY: (200, {}, CONTENT)}
     size = f"{len(CONTENT) / 1024:.1f} KiB"
-    assert metisfl("export", "digits", "-o", str(file)).stderr == f"downloading: {size} of {size}\n"
+    downloading, checking, *_ = metisfl("export", "digits", "-o", str(file)).stderr.splitlines()
+    assert downloading == f"downloading: {size} of {size}"
+    assert checking == f"checking the archive: 512 B of {size}"
 
 
 def test_a_download_that_a_signal_ends_leaves_no_hidden_file(

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from metisfl_driver.cluster import Progress
+from metisfl.host.progress import Progress
 from metisfl_driver.cluster.access import ClusterError
 from metisfl_driver.cluster.put import files, receiver
 from metisfl_driver.cluster.put.files import SourceError, list_files

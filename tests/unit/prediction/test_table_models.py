@@ -48,7 +48,7 @@ def test_a_command_says_how_far_it_is(regression, patients, monkeypatch, name):
     monkeypatch.setattr("metisfl_cli.commands.predict.status_line", lambda: nullcontext(shown.append))
     patients.assign(**{table()["target"]: 1.0}).to_csv("new.csv", index=False)
     command(name, "run", "new.csv")
-    assert shown == ["predicted 200 rows"]
+    assert shown == ["loading the model and its code", "predicted 200 rows"]
 
 
 def test_a_run_alone_predicts_with_its_code_for_missing_values(regression, patients):

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 
-from metisfl_driver.cluster import Progress
+from metisfl.host.progress import Progress
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.forwarding import ForwardingError
 from metisfl_driver.cluster.pod_runtime import PodChoices, pod_runtime

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from metisfl.display.formatting import size
+from metisfl.host.progress import Progress
 from metisfl.text import listed, plural
-from metisfl_driver.cluster import Progress
 from metisfl_driver.cluster.access import ClusterError
 from metisfl_driver.cluster.forwarding import ForwardedPort
 from metisfl_driver.cluster.put.files import BATCH_FILES, Batch, File, Listing, batches, total_bytes

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import NamedTuple
 from uuid import uuid4
 
 from metisfl.archive import ArchiveError, check_no_pickles, unpack
@@ -18,6 +18,7 @@ from metisfl.federation.sources import Sources
 from metisfl.host.disks import disk_errors
 from metisfl.host.extras import lacking
 from metisfl.host.files import PRIVATE_FOLDER, make_private_folder, remove_left_overs, write_private, write_text
+from metisfl.host.progress import Progress, ReportingReader, unreported
 from metisfl.spec import Federation
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.tls.pem import PemError
@@ -43,6 +44,7 @@ def prepare_run(
     controlled: Federation | None = None,
     *,
     trust: bool = False,
+    progress: Progress = unreported,
 ) -> str:
     """Prepare the folder and return the federation's uid, which a resumed run keeps.
 
@@ -78,9 +80,10 @@ def prepare_run(
 
         if archive_file is not None:
             if not trust:
-                check_no_pickles(archive_file)
+                check_no_pickles(ReportingReader(archive_file, "checking the archive", progress))
                 archive_file.seek(0)
-            folder.partitions.save(_restore(folder, archive_file, federation), federation.spec)
+            source = ReportingReader(archive_file, "unpacking the archive", progress)
+            folder.partitions.save(_restore(folder, source, federation), federation.spec)
         elif controlled is None:  # The clients of a simulation cannot change.
             folder.partitions.save(_partition_plan(folder, federation), federation.spec)
         if resume and folder.federation.exists():
@@ -179,7 +182,7 @@ def _remove_left_overs(folder: RunFolder) -> None:
         remove_left_overs(file)
 
 
-def _restore(folder: RunFolder, archive: BinaryIO, federation: Federation) -> PartitionPlan:
+def _restore(folder: RunFolder, archive: ReportingReader, federation: Federation) -> PartitionPlan:
     """Unpack the archive into the folder, and return the partition plan with which the run continues."""
     manifest = unpack(archive, folder.root)
     check_adopted(stored_fields.in_history(folder.history, manifest.uid), federation)

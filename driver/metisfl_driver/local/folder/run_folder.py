@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from metisfl.api import FederationState
-from metisfl.archive.manifest import MODELS
+from metisfl.archive.manifest import FROZEN_FILE, MODELS
 from metisfl.host.disks import check_room
 from metisfl.sites.outcome import BEST_FILE, CODE_FILE, FINAL_FILE, MODEL_FILE
 from metisfl.wire.model_choice import ModelId
@@ -263,6 +263,12 @@ class RunFolder:
     def has_model(self) -> bool:
         """Whether the controller has stored a model version."""
         return any(self.versions.glob("v*.safetensors"))
+
+    def model_bytes(self) -> int:
+        """Return the size of a stored version with the frozen tensors, or 0 if there is none. Raises OSError."""
+        version = max(self.versions.glob("v*[0-9].safetensors"), default=None)
+        files = (version, self.versions / FROZEN_FILE) if version else ()
+        return sum(file.stat().st_size for file in files if file.exists())
 
     def initial_sha256(self) -> str | None:
         """Return the digest of version 0, or None if the history does not tell."""

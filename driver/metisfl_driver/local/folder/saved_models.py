@@ -1,0 +1,66 @@
+"""Saves a run's result from files that its folder already has, so that large models are not there twice.
+
+A result is a link to its stored version only if the user cannot overwrite it in place, which would destroy that
+version. Root can, and so gets a copy. The controller never changes a version's file, so a continued run leaves the
+result alone.
+"""
+
+import hashlib
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from metisfl.api import ModelDocument
+from metisfl.archive.manifest import model_file
+from metisfl.host import links
+from metisfl.host.downloads import DownloadError, save
+from metisfl.host.progress import Progress, ReportingReader, unreported
+from metisfl.wire.model_choice import ModelId
+from metisfl_driver.local.folder.run_folder import RunFolder
+
+
+def save_from_folder(
+    folder: RunFolder,
+    target: Path,
+    model: ModelId,
+    saved: Mapping[Path, ModelId],
+    stored: Sequence[ModelDocument] = (),
+    progress: Progress = unreported,
+) -> bool:
+    """Save a model as `target` from a file in the folder. Returns False if it has to be fetched instead.
+
+    `saved` has the files that were saved before. `stored` has the versions whose files may be used. Raises OSError.
+    """
+    for file, saved_model in saved.items():
+        if saved_model == model:
+            links.duplicate(file, target)
+            return True
+
+    version = next((version for version in stored if version.version == model.version), None)
+    if version is None:
+        return False
+    named_models = {named.name: named for named in version.named_models or ()}
+    published = version if model.is_global else named_models[model.name]
+    source = folder.versions / model_file(model.version, model.name)
+
+    # The controller reports what is wrong with a file that is missing or damaged.
+    with suppress(FileNotFoundError, DownloadError):
+        # The stored file is smaller if it lacks frozen or tied tensors.
+        if source.stat().st_size == published.bytes >= links.LINKED_BYTES:
+            _link_or_copy(source, target, published.sha256, progress)
+            return True
+    return False
+
+
+def _link_or_copy(source: Path, target: Path, sha256: str, progress: Progress) -> None:
+    """Check a stored version, and save it as `target`. Raises DownloadError if it is damaged, and OSError."""
+    with source.open("rb") as file:
+        pieces = ReportingReader(file, f"saving {target.name}", progress)
+        if links.protect(source):
+            digest = hashlib.sha256()
+            for piece in pieces:
+                digest.update(piece)
+            if digest.hexdigest() == sha256 and links.link_if_large(source, target):
+                return
+            file.seek(0)
+        save(pieces, target, sha256)
