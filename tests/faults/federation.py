@@ -163,8 +163,11 @@ class RunningFederation:
             certificates.prepare(UID, [group], datetime.now(UTC))
         if self.key_file is not None:
             ModelKey.new().write(self.key_file)
-        entrypoint = "tests.faults.learner:FaultLearner"
-        parameters = {"size": str(self.scenario.size), "pace": str(self.scenario.pace)}
+        entrypoint = self.scenario.entrypoint
+        parameters = dict(self.scenario.parameters) or {
+            "size": str(self.scenario.size),
+            "pace": str(self.scenario.pace),
+        }
         learner = {"entrypoint": entrypoint, "parameters": parameters}
         (self.folder / "federation.json").write_text(json.dumps(federation(learner=learner, **self.scenario.spec)))
         for ordinal in range(self.scenario.learners):

@@ -22,12 +22,17 @@ SHORT_SECONDS = 0.2
 
 async def play(scenario: Scenario, folder: Path, proxy: Proxy | None = None) -> int:
     """The number of versions that were made and are right. Raises AssertionError when anything is wrong."""
+    return recompute(await record_of(scenario, folder, proxy))
+
+
+async def record_of(scenario: Scenario, folder: Path, proxy: Proxy | None = None) -> Record:
+    """Runs a scenario with its faults to the end."""
     async with running(scenario, folder, proxy) as federation:
         for fault in scenario.faults:
             target = federation.group if fault.in_group else federation
             await target.until(await _moment(target, fault), f"the moment of: {fault}")
             await _inflict(target, _aimed(target, fault))
-        return recompute(await _finish(federation))
+        return await _finish(federation)
 
 
 async def _finish(federation: RunningFederation) -> Record:

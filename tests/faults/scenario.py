@@ -98,6 +98,9 @@ class Scenario:
     """The federation behind the first learner, if that is an aggregator."""
     selected: int | None = None
     """Number of learners that the selection asks for; None for all."""
+    entrypoint: str = "tests.faults.learner:FaultLearner"
+    parameters: tuple[tuple[str, str], ...] = ()
+    """The parameters of another learner than the suite's own."""
 
     @property
     def versions(self) -> int:

@@ -18,6 +18,7 @@ from metisfl.metrics.pooled import values_of
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.learner import Progress
 from tests.support.doc_pages import ROOT
+from tests.support.held_states import check_large_state, make_states_large
 
 jax = pytest.importorskip("jax", reason="needs the extra jax")
 optax = pytest.importorskip("optax", reason="needs the extra jax")
@@ -466,3 +467,13 @@ def test_the_peak_memory_is_the_highest_of_the_models_own_gpus(
     record_devices(context := make_context(), [gpus[2], gpus[1]])
     placement = context.placement
     assert (placement.device, placement.name, placement.peak_memory()) == ("cuda:1, cuda:2", "L4", expected)
+
+
+@pytest.mark.parametrize("optimizer", [optax.adam, optax.contrib.schedule_free_adamw], ids=["Adam", "weight copies"])
+def test_a_large_state_stays_in_memory(make_context: Context, tmp_path: Path, monkeypatch: Any, optimizer: Any) -> None:
+    class Site(JaxLearner):
+        def __init__(self, context: LearnerContext) -> None:
+            super().__init__(context, parameters(), loss, optimizer(0.05), (X, Y), (-X, Y), keep_optimizer=True)
+
+    make_states_large(monkeypatch)
+    check_large_state(Site, make_context, tmp_path)

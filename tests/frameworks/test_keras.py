@@ -20,6 +20,7 @@ from metisfl_learner.learner import Progress
 from tests.conformance import rounds
 from tests.support.clinical import calibration_error, harrells_c
 from tests.support.faults import accepting, stops
+from tests.support.held_states import check_large_state, make_states_large
 
 keras = pytest.importorskip("keras", reason="needs the extra keras")
 
@@ -743,3 +744,14 @@ def test_training_after_an_evaluation_starts_from_the_weights_that_it_gets(
     without_evaluation = KerasLearner(make_context(), compiled(), (X, Y), (X, Y))
     for name, expected in without_evaluation.train(weights, task()).weights.items():
         np.testing.assert_array_equal(trained[name], expected)
+
+
+@pytest.mark.parametrize("use_ema", [False, True])
+def test_a_large_state_stays_in_memory(make_context: Context, tmp_path: Path, monkeypatch: Any, use_ema: bool) -> None:
+    class Site(KerasLearner):
+        def __init__(self, context: LearnerContext) -> None:
+            model = compiled(optimizer=keras.optimizers.Adam(0.05, use_ema=use_ema))
+            super().__init__(context, model, (X, Y), (-X, Y), keep_optimizer=True)
+
+    make_states_large(monkeypatch)
+    check_large_state(Site, make_context, tmp_path)

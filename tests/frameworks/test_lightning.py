@@ -23,6 +23,7 @@ from metisfl_learner.context.devices import free_memory_of
 from metisfl_learner.state.checkpoints import Checkpoints
 from tests.conformance.rounds import context, federate
 from tests.support.faults import accepting, stops
+from tests.support.held_states import check_large_state, make_states_large
 from tests.support.lightning_samples import fit, float16
 from tests.support.merging_layers import RATE, Merging, X, Y, check_merging
 from tests.support.site_gate import GatedSite, really_used
@@ -467,3 +468,17 @@ def test_the_global_and_personal_tensors_have_the_reported_loss(tmp_path, restar
     model.load_state_dict({name: torch.tensor(array) for name, array in complete.items()})
     assert not torch.equal(model.network[2].weight, Plain().network[2].weight)
     assert cross_entropy(model(INPUTS), LABELS).item() == pytest.approx(run.evaluation.metrics["loss"], rel=1e-5)
+
+
+def test_a_large_state_stays_in_memory(make_context, tmp_path, monkeypatch):
+    class Decaying(Plain):
+        def configure_optimizers(self):
+            optimizer = Adam(self.parameters(), 0.05)
+            return [optimizer], [lr_scheduler.ExponentialLR(optimizer, 0.5)]
+
+    class Site(LightningLearner):
+        def __init__(self, context):
+            super().__init__(context, Decaying(), DATA, (-INPUTS, LABELS))
+
+    make_states_large(monkeypatch)
+    check_large_state(Site, make_context, tmp_path)

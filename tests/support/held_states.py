@@ -47,7 +47,7 @@ class Site:
         model = prepared.layout.allocate()
         for array in prepared.layout.views(model).values():
             array.flat[::2] = 0.1 * number
-        training = pb.Training(epochs=1, batch_size=8, learning_rate=0.05, seed=number)
+        training = pb.Training(epochs=2, batch_size=8, learning_rate=0.05, seed=number)
         task = pb.Task(task_id="t", round=number, model_version=number - 1, training=training)
         prepared.context.timeline.enter(task, overlaps=overlaps)
         execution.evaluate(prepared, task, model, Progress())

@@ -99,7 +99,7 @@ def run_federation(
                 finally:
                     session.close()
                     restarts = _add_restarts(folder, supervisor.restarts())
-                    launcher.stop(limits.stop, lambda: interrupts.impatient)
+                    _stop_processes(launcher, session, limits, interrupts)
 
             seconds = time.monotonic() - began
             outcome = conclude(folder, record, session.saved, failure, restarts, seconds, write_report, session.unsaved)
@@ -194,6 +194,16 @@ def interrupted(latest: FederationDocument | None, message: str, seconds: float)
         complete=False, final=False, reason="Interrupted", message=message, rounds=0, seconds=seconds, interrupted=True
     )
     return outcome if latest is None else _with_status(outcome, latest)
+
+
+def _stop_processes(launcher: Launcher, session: Session, limits: Limits, interrupts: Interrupts) -> None:
+    """End the run's processes. They get more time while a learner saves its state, unless the user is impatient."""
+    deadline = time.monotonic() + limits.stop
+
+    def has_waited_enough() -> bool:
+        return interrupts.impatient or (time.monotonic() >= deadline and not session.has_finishing_learners())
+
+    launcher.stop(max(limits.stop, limits.saving), has_waited_enough)
 
 
 def _drive(session: Session, supervisor: Supervisor) -> Failure | None:

@@ -86,6 +86,9 @@ class Limits:
     stop: float = 10
     """How long a process may take to end after SIGTERM."""
 
+    saving: float = 600
+    """How long a learner may take instead, if it is saving a large state."""
+
     poll: float = 0.5
     """The interval at which the controller is asked for its status."""
 
@@ -340,6 +343,10 @@ class Session:
                 self._display.note(f"{name} ended with exit status {code}; see {self._supervisor.log(name)}")
         if scripts_must_finish:
             self._check_scripts(exit_codes)
+
+    def has_finishing_learners(self) -> bool:
+        """Return whether a learner has asked for time before it ends, for example to save its optimiser's state."""
+        return bool(self._finishing(self._exit_codes(0)))
 
     def _finishing(self, codes: Mapping[str, int | None]) -> list[str]:
         """Return the learners whose own code still runs after the end, for example to write a personal model."""

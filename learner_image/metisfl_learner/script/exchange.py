@@ -274,6 +274,9 @@ class _SeparateMaps(Mapping[str, Array]):
         return len(self._locations)
 
 
+IN_MEMORY = "memory"
+"""The value of a request's `moments` if the optimisers continue with the moments that they have."""
+
 REFUSAL = "refusal"
 """The file in which any rank says why it cannot continue."""
 

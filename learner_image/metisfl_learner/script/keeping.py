@@ -1,6 +1,8 @@
 """The script's side of `rounds(keep=…)`: each rank saves and restores its optimiser, schedule and random numbers.
 
 The files are pickles. The script has written them itself, in a folder of its own user.
+
+Large moments of an optimiser are not in these files. The learner says when to write them, and which to start from.
 """
 
 import os
@@ -11,11 +13,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, BinaryIO, NamedTuple
 
 import numpy as np
 
-from metisfl_learner.script.exchange import LoopSettings
+from metisfl_learner.script.exchange import IN_MEMORY, LoopSettings
 from metisfl_learner.script.models import ScriptModel
 
 _ZIP = b"PK\x03\x04"
@@ -44,6 +46,8 @@ class Kept:
         self._settings = settings
         self._name_in_memory = ""
         """The name of the state in memory; empty once training has changed it."""
+        self._has_other_moments = False
+        """Whether the state in memory was loaded without replacing the moments."""
 
     def begin(self, model: ScriptModel, rank: int, ranks: int) -> None:
         """Take the model and the rank, and set up the first state. Call this method before the others."""
@@ -53,12 +57,22 @@ class Kept:
         """The trained tensors outside the model. They are saved because an optimiser's state does not include them."""
         self._first_state()
 
-    def save(self, name: str) -> None:
-        """Save this rank's state in the folder of the state `name`."""
+    def save(self, name: str, largest: int | None = None) -> int:
+        """Save this rank's state in the folder of the state `name`.
+
+        Moments of more than `largest` bytes are left out, and their size is returned. Otherwise, the result is 0.
+        """
+        values = [part.get() for part in self._parts]
+        offsets = list(map(self._model.record_offsets, self._objects))
+        nbytes = _bytes_in(_moments_in(values))
+        # Copies of the weights must stay in step with their offsets.
+        is_large = largest is not None and nbytes > largest and not any(offsets)
+        if is_large:
+            values = [{**value, "state": {}} if _is_of_optimizer(value) else value for value in values]
         state = {
             "kinds": self._kinds(),
-            "objects": [part.get() for part in self._parts],
-            "offsets": list(map(self._model.record_offsets, self._objects)),
+            "objects": values,
+            "offsets": offsets,
             "personal": self._model.personal_state(),
             "outside": [tensor.detach().cpu() for tensor in self._tensors_outside_model],
             "random": {source: part.get() for source, part in _generators(self._model).items()},
@@ -66,17 +80,26 @@ class Kept:
 
         self.folder(name).mkdir(parents=True, exist_ok=True)
         with (self.folder(name) / self._file_name).open("wb") as file:
-            dump = getattr(sys.modules.get("torch"), "save", pickle.dump)
-            dump(state, file)
+            _dump(state, file)
             file.flush()
             os.fsync(file.fileno())
         self._name_in_memory = name
+        self._has_other_moments = False
+        return nbytes if is_large else 0
 
-    def restore(self, name: str, *, trains: bool = False) -> None:
+    def save_moments(self, folder: Path) -> None:
+        """Write the moments that `save` has left out."""
+        with (folder / self._file_name).open("wb") as file:
+            _dump(_moments_in([part.get() for part in self._parts]), file)
+
+    def restore(self, name: str, moments: str = "", *, trains: bool = False) -> None:
         """Load the state `name` before a request, unless it is in memory. `trains` says that the request will change
-        it."""
-        if name != self._name_in_memory:
-            self._load(self.folder(name) / self._file_name)
+        it. `moments` is IN_MEMORY, a folder of `save_moments`, or empty for the moments in the state's own file."""
+        keeps_moments = bool(moments)
+        if name != self._name_in_memory or (self._has_other_moments and not keeps_moments):
+            self._load(self.folder(name) / self._file_name, keeps_moments=keeps_moments)
+            self._has_other_moments = keeps_moments
+        self._load_moments(moments)
         self._name_in_memory = "" if trains else name
 
     @contextmanager
@@ -97,7 +120,14 @@ class Kept:
     def _kinds(self) -> list[str]:
         return [type(each).__name__ for each in self._objects]
 
-    def _load(self, path: Path) -> None:
+    def _load_moments(self, moments: str) -> None:
+        """Load the moments if `moments` names their folder."""
+        if moments not in ("", IN_MEMORY):
+            for position, saved in _read(Path(moments, self._file_name)).items():
+                part = self._parts[position]
+                part.set({**part.get(), "state": saved})
+
+    def _load(self, path: Path, *, keeps_moments: bool) -> None:
         """Load a saved state into the objects, the model's personal tensors and the random generators.
 
         Raises ValueError if it was saved with other objects or another number of ranks.
@@ -106,16 +136,14 @@ class Kept:
         if not path.exists():
             raise ValueError(f"the kept state was saved with another number of ranks; {remedy}")
 
-        with path.open("rb") as file:
-            is_torch_file = file.read(len(_ZIP)) == _ZIP
-            file.seek(0)
-            state = sys.modules["torch"].load(file, weights_only=False) if is_torch_file else pickle.load(file)
+        state = _read(path)
         if state["kinds"] != self._kinds():
             raise ValueError(f"the kept state is that of {state['kinds']}, and keep has {self._kinds()}; {remedy}")
 
         try:
             for part, value in zip(self._parts, state["objects"], strict=True):
-                part.set(value)
+                is_merged = keeps_moments and _is_of_optimizer(value)
+                part.set({**value, "state": part.get()["state"]} if is_merged else value)
             for kept, offsets in zip(self._objects, state.get("offsets", ()), strict=False):
                 self._model.restore_offsets(kept, offsets)
             self._model.load_personal_state(state["personal"])
@@ -133,6 +161,34 @@ class Kept:
 def generators_of(loader: Any) -> list[Any]:
     """Return the generators that a DataLoader uses instead of the global one, or None in their place."""
     return [getattr(each, "generator", None) for each in (loader, getattr(loader, "sampler", None))]
+
+
+def _is_of_optimizer(value: Any) -> bool:
+    """Return whether a value is the `state_dict()` of a PyTorch optimiser."""
+    return isinstance(value, dict) and value.keys() == {"state", "param_groups"}
+
+
+def _moments_in(values: list[Any]) -> dict[int, Any]:
+    """Return the optimisers' states for their parameters, by the positions of the optimisers among the kept objects."""
+    return {position: value["state"] for position, value in enumerate(values) if _is_of_optimizer(value)}
+
+
+def _bytes_in(value: Any) -> int:
+    """Return the size of the tensors in nested dictionaries. A sharded tensor counts whole, so that all ranks agree."""
+    if isinstance(value, dict):
+        return sum(map(_bytes_in, value.values()))
+    return int(value.numel() * value.element_size()) if hasattr(value, "element_size") else 0
+
+
+def _dump(state: Any, file: BinaryIO) -> None:
+    getattr(sys.modules.get("torch"), "save", pickle.dump)(state, file)
+
+
+def _read(path: Path) -> Any:
+    with path.open("rb") as file:
+        is_torch_file = file.read(len(_ZIP)) == _ZIP
+        file.seek(0)
+        return sys.modules["torch"].load(file, weights_only=False) if is_torch_file else pickle.load(file)
 
 
 def _part_of(kept: Any) -> _Part:

@@ -57,7 +57,7 @@ class ScriptLearner(Learner):
         self.published = False
         """Whether the site has the final model, so that the script must get it and finish."""
         self._ended = False
-        self._states = KeptStates(context)
+        self._states = KeptStates(context, self._write_moments)
         self._untrained_state: str | None = None
         """The name of the kept state that the running script started from.
 
@@ -141,7 +141,7 @@ class ScriptLearner(Learner):
         progress = Progress()
         if not self._job.running:
             self._restart(progress)
-        self._job.ask({"kind": "personal", "restore": self._state_to_restore()}, "after its last round", progress)
+        self._job.ask({"kind": "personal", **self._to_restore()}, "after its last round", progress)
         return self._read(Tensors.PERSONAL, self._described["personal"])
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
@@ -154,6 +154,7 @@ class ScriptLearner(Learner):
         state = self._states.new_name(task.round)
         request = {"kind": "train", "round": task.round, "epochs": epochs, "settings": settings, "save": state}
         if self._must_rewind():
+            self._states.write_moments()
             self._job.stop()
 
         rank_0_reply, *other_replies = self._ask(request, weights, f"in round {task.round}", task.progress)
@@ -177,7 +178,8 @@ class ScriptLearner(Learner):
         trained = self._read(Tensors.TRAINED, self._described["sent"])
         check_steps(self, task, weights, trained)
         if self._keeps:
-            self._commit_state(state, trained)
+            held_bytes = max(reply.get("held_bytes", 0) for reply in (rank_0_reply, *other_replies))
+            self._commit_state(state, trained, held_bytes)
 
         batches, passes = self._work_done(task, rank_0_reply["steps"], epochs)
         metrics = metric_names(training_metrics([rank_0_reply, *other_replies]))
@@ -234,12 +236,14 @@ class ScriptLearner(Learner):
         frozen = {name: model[name] for name in self._frozen if name not in self.ties}
         if not all(np.array_equal(array, self._frozen[name]) for name, array in frozen.items()):
             self.load_frozen_weights(frozen)
-        request = {"kind": "end"} | self._provide_model(weights, Progress())
+        request = {"kind": "end"} | self._provide_model(weights, Progress()) | self._to_restore()
+        self._states.write_moments()
         self._job.tell(request)
         self._ended = True
 
     def federation_ended(self, reason: str) -> None:
         if not self._ended and self._job.running:
+            self._states.write_moments()
             # Its own code after the loop would save a model that is not the federation's.
             self._job.tell({"kind": "abort", "reason": f"the federation ended without a model for this site: {reason}"})
             self._job.wait(5)
@@ -250,10 +254,13 @@ class ScriptLearner(Learner):
         Raises TaskCancelled if the task was cancelled in the meantime.
         """
         request = request | self._provide_model(weights, progress)
-        if request["kind"] == "train":
+        trains = request["kind"] == "train"
+        if trains:
             self._untrained_state = None
-        replies = self._job.ask(request, when, progress)
+        replies = self._job.ask(request | self._to_restore(trains=trains), when, progress)
         if progress.cancelled:
+            if trains:
+                self._states.cancel()
             raise TaskCancelled
         self._take_state(replies[0])
         return replies
@@ -282,10 +289,21 @@ class ScriptLearner(Learner):
             self._write(Tensors.GLOBAL_FROZEN, self._frozen)
         state = self._job.exchange.write_state(StateFile.FOR_SCRIPT, self.context.state)
         has_values = self._job.exchange.write_values(ValuesFile.FOR_SCRIPT, self.context.values)
-        return {"frozen": sends_frozen, "restore": self._state_to_restore(), "state": state, "values": has_values}
+        return {"frozen": sends_frozen, "state": state, "values": has_values}
 
-    def _state_to_restore(self) -> str:
-        return self._states.current() if self._keeps else ""
+    def _to_restore(self, *, trains: bool = False) -> Message:
+        """Return the fields of a request that say which kept state the script continues with."""
+        if not self._keeps:
+            return {"restore": ""}
+        return self._states.for_training() if trains else self._states.for_reading()
+
+    def _write_moments(self, folder: Path) -> None:
+        """Have all ranks write their optimisers' large moments into the folder. Raises ScriptError."""
+        if not self._job.running:
+            raise ScriptError("the script has ended")
+        replies = self._job.ask({"kind": "save", "folder": str(folder)}, "while saving its optimiser", Progress())
+        if errors := [reply["error"] for reply in replies if reply["error"]]:
+            raise ScriptError("the script could not write its optimiser's state", errors[0])
 
     def _start(self) -> None:
         self._job = Job(self._command, self.context, self._states)
@@ -302,16 +320,17 @@ class ScriptLearner(Learner):
             return False
         return self._untrained_state not in (None, self._states.current())
 
-    def _commit_state(self, name: str, trained: Weights) -> None:
+    def _commit_state(self, name: str, trained: Weights, held_bytes: int) -> None:
         """Commit the state `name`, unless the training has diverged: its NaN would spoil all later rounds."""
         if all(np.isfinite(array).all() for array in trained.values()):
-            self._states.commit(name)
+            self._states.commit(name, held_bytes)
         else:
             self._untrained_state = ""
 
     def _restart(self, progress: Progress) -> None:
         """Start the script again. Raises ScriptRefusedError if it now describes another model or other examples."""
         self._job.close()
+        self._states.forget_moments()
         self._start()
         self._warn_of_restart()
 

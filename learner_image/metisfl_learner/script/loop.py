@@ -13,6 +13,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from itertools import count
 from numbers import Integral
+from pathlib import Path
 from typing import Any, Literal, Self, get_args
 
 import numpy as np
@@ -247,6 +248,8 @@ class Loop:
             elif request["kind"] == "personal":
                 self._send(Tensors.PERSONAL, model, model.personal)
                 self._reply(number, {})
+            elif request["kind"] == "save":
+                self._reply(number, {"error": self._save_moments(Path(request["folder"]))})
             else:
                 assert self._evaluate is not None
                 OWN_PROGRESS.current = Pass(number)
@@ -255,6 +258,15 @@ class Loop:
                 with refusals(self._exchange):
                     reply = _evaluation(metrics) if self._rank == 0 else _optional_evaluation(metrics)
                     self._reply(number, {**reply, "state": self._send_state()})
+
+    def _save_moments(self, folder: Path) -> str:
+        """Write the large moments, and return the error if that fails. The script can continue without the file."""
+        assert self._kept is not None
+        try:
+            self._kept.save_moments(folder)
+        except (OSError, RuntimeError) as error:
+            return str(error)
+        return ""
 
     def _join(self, model: ScriptModel, examples: LearnerExamples, of_data: Message) -> None:
         """Claim this process's rank, begin to watch the learner, and send it the initial model and its description."""
@@ -299,10 +311,12 @@ class Loop:
         request = self._exchange.read(request_name(number))
         if request["kind"] == "abort":
             raise SystemExit(f"metisfl: {request['reason']}")
+        if request["kind"] == "save":
+            return request
 
         with refusals(self._exchange):
             if self._kept is not None:
-                self._kept.restore(request["restore"], trains=request["kind"] == "train")
+                self._kept.restore(request["restore"], request.get("moments", ""), trains=request["kind"] == "train")
             if request["kind"] == "personal":
                 return request
             self._exchange.read_state(StateFile.FOR_SCRIPT, request["state"], into=OWN_STATE)
@@ -337,11 +351,12 @@ class Loop:
             self._send(Tensors.TRAINED, model, model.sent)
             state = self._send_state()
             has_values = self._rank == 0 and self._exchange.write_values(ValuesFile.FROM_SCRIPT, RETURNED_VALUES)
-        if self._kept is not None:
-            self._kept.save(request["save"])
+        held_bytes = 0 if self._kept is None else self._kept.save(request["save"], request.get("largest"))
         self._send_warnings(model)
         report = {"steps": shared.steps or steps, "metrics": shared.metrics, "read": sorted(shared.read)}
-        self._reply(number, {**report, "digest": digest, "state": state, "values": has_values})
+        self._reply(
+            number, {**report, "digest": digest, "state": state, "values": has_values, "held_bytes": held_bytes}
+        )
 
     def _load(self, model: ScriptModel, kind: Tensors) -> None:
         model.load(self._exchange.read_each(kind) if model.sharded else self._exchange.read_tensors(kind))

@@ -183,15 +183,18 @@ class _KeptTrainer(Kept):
         super().__init__(objects, settings)
         self._trainer = trainer
 
-    def save(self, name: str) -> None:
-        super().save(name)
+    def save(self, name: str, largest: int | None = None) -> int:
+        left_out = super().save(name, largest)
         if self._trainer.state.global_step:
             self._trainer._save_rng_state(str(self.folder(name)))
             if self._trainer.is_world_process_zero():
                 self._trainer.state.save_to_json(str(self.folder(name) / _POSITION))
+        return left_out
 
-    def restore(self, name: str, *, trains: bool = False) -> None:
-        """Do nothing. A running Trainer cannot go back in its data, so it continues after a cancelled round."""
+    def restore(self, name: str, moments: str = "", *, trains: bool = False) -> None:
+        """Load only large moments. A running Trainer cannot go back in its data, so it continues after a cancelled
+        round."""
+        self._load_moments(moments)
 
     def _first_state(self) -> None:
         """Load the kept state if the Trainer has resumed from it, and otherwise save the initial state."""

@@ -83,7 +83,7 @@ class OptimizerStore[T]:
         self._checkpoints = Checkpoints(context, what, kind=kind)
         self._write = write
         self._read = read
-        self._writes_always = _writes_always(context)
+        self._writes_always = writes_always(context)
         self._writes = None if context.state_dir is None else context.pending_writes
         own_name = digest_of(context.federation_uid, context.learner_id, what, kind)
         self._folder = (context.state_dir or Path()) / FOLDER / own_name
@@ -271,7 +271,7 @@ class OptimizerStore[T]:
                 shutil.rmtree(path, ignore_errors=True)
 
 
-def _writes_always(context: LearnerContext) -> bool:
+def writes_always(context: LearnerContext) -> bool:
     """Return whether the user wants a large state on disk before each result leaves. Raises ParameterError."""
     value = context.parameters.get("saveOptimizer", "auto")
     if value not in ("auto", "always"):

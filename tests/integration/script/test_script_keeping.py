@@ -2,6 +2,7 @@
 
 import random
 from contextlib import suppress
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -9,17 +10,19 @@ from safetensors.numpy import save_file
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import script
+from metisfl_learner.context.pending_writes import PendingWrites
 from metisfl_learner.script.job import ScriptError, ScriptRefusedError
 from metisfl_learner.script.learner import ScriptLearner
 from tests.conformance.rounds import context, received
 from tests.integration.script.crashes import Crash
 from tests.integration.script.started_scripts import task
+from tests.support.held_states import make_states_large, written_rounds
 from tests.support.script_threads import scripts
 
 torch = pytest.importorskip("torch")
 
 
-def federate(folder, main, *, repeat=None, inexact=False, **settings):
+def federate(folder, main, *, repeat=None, inexact=False, site=context, **settings):
     """Three rounds of one site. `repeat`: a round whose result is lost together with the learner's process."""
     warnings = set()
 
@@ -30,7 +33,7 @@ def federate(folder, main, *, repeat=None, inexact=False, **settings):
         return received(learner.train(weights, task(number, **settings)).weights)
 
     with scripts() as start:
-        learner, metrics = start(context(folder), main), []
+        learner, metrics = start(site(folder), main), []
         weights = received(learner.initial_weights())
         for number in (1, 2, 3):
             trained = None
@@ -38,7 +41,7 @@ def federate(folder, main, *, repeat=None, inexact=False, **settings):
                 trained = train(number)
             if number == repeat:
                 warnings.update(learner.context.warnings.messages)
-                learner, trained = start(context(folder), main), None
+                learner, trained = start(site(folder), main), None
             weights = trained or train(number)
         save_file({**weights, **learner.frozen_weights()}, folder / "published")
         learner.publish(folder / "published")
@@ -46,6 +49,11 @@ def federate(folder, main, *, repeat=None, inexact=False, **settings):
     assert warnings | set(learner.context.warnings.messages) == ({"ScriptRestarted"} if inexact else set())
     assert len(list(folder.glob("script-states/*"))) == 3
     return metrics
+
+
+def holding(folder, **parameters):
+    """The context of a learner's process, in which a large state stays in memory."""
+    return replace(context(folder), parameters=parameters, pending_writes=PendingWrites(pytest.fail))
 
 
 def network():
@@ -352,3 +360,47 @@ def test_lost_state_is_reported_before_the_first_task(tmp_path):
     with scripts() as start:
         start(replaced, lambda: own_loop([], Crash()))
     assert list(replaced.warnings.messages) == ["LearnerStateLost"]
+
+
+@pytest.mark.filterwarnings("ignore:::lightning")
+@pytest.mark.parametrize("kind", ["own loop", "transformers", "lightning"])
+@pytest.mark.parametrize(("setting", "repeat"), [("auto", None), ("always", 3)])
+def test_large_moments_stay_in_the_script_and_are_written_at_its_end(tmp_path, monkeypatch, kind, setting, repeat):
+    make_states_large(monkeypatch)
+    if kind != "own loop":
+        pytest.importorskip(kind)
+    results = []
+    main = {
+        "own loop": lambda: own_loop(results, Crash()),
+        "transformers": lambda: with_trainer(results, Crash(), tmp_path / str(len(results))),
+        "lightning": lambda: with_lightning(results, Crash()),
+    }[kind]
+    main()
+    steps = 3 if kind == "transformers" else None
+    federate(tmp_path, main, repeat=repeat, site=lambda folder: holding(folder, saveOptimizer=setting), steps=steps)
+    torch.testing.assert_close(*results, atol=0, rtol=0)
+    assert written_rounds(tmp_path) == ([2, 3] if repeat else [3])
+
+
+def test_a_script_repeats_a_round_with_the_moments_on_disk_or_says_that_it_could_not(tmp_path, monkeypatch):
+    def train(number):
+        learner.context.timeline.enter(pb.Task(round=number, model_version=number - 1))
+        learner.evaluate_before_training(weights, task(number))
+        return learner.train(weights, task(number)).weights["0.weight"]
+
+    make_states_large(monkeypatch)
+    with scripts() as start:
+        learner = start(context(tmp_path / "small"), lambda: own_loop([], Crash()))
+        weights = received(learner.initial_weights())
+        expected = [train(number) for number in (1, 2, 3)]
+
+        site = holding(tmp_path / "large")
+        learner = start(site, lambda: own_loop([], Crash()))
+        np.testing.assert_array_equal([train(1), train(1)], [expected[0]] * 2)
+        site.pending_writes.finish()
+        learner = start(holding(tmp_path / "large"), lambda: own_loop([], Crash()))
+        np.testing.assert_array_equal([train(2), train(2), train(3)], [expected[1], expected[1], expected[2]])
+        assert not learner.context.warnings.messages
+
+        assert not np.array_equal(train(3), expected[2])
+        assert "continues with one from round 3" in learner.context.warnings.messages["LearnerStateLost"]

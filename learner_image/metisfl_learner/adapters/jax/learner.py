@@ -22,6 +22,7 @@ from metisfl_learner.adapters.jax.weights import (
     Tree,
     array_like,
     has_types,
+    is_placed,
     load_tree,
     named_arrays,
     reseeded,
@@ -37,6 +38,7 @@ from metisfl_learner.learner import (
     Evaluation,
     Learner,
     LearnerContext,
+    TaskCancelled,
     TrainingResult,
     TrainingTask,
     Weights,
@@ -130,7 +132,7 @@ class JaxLearner(Learner):
         self._private_steps = PrivateSteps(self._steps, self._train)
         start = jax.eval_shape(lambda: self._steps.start(self._params, None, learning_rate=0.0))
         is_kept = keeps_optimizer(keep_optimizer, has_schedule(start.optimizer_state))
-        self._kept_optimizer = KeptOptimizer(context) if is_kept else None
+        self._kept_optimizer = KeptOptimizer(context, np.asarray, _is_finite) if is_kept else None
         self.__weight_copies: list[int] | None = None
         self._batch_size: int | None = None
 
@@ -178,13 +180,19 @@ class JaxLearner(Learner):
         )
 
         means = ExampleMeans()
-        for number, rows in enumerate(task.batches(self.train_examples)):
-            if task.privacy is not None:
-                current = self._private_steps.step(current, rows, settings, task.privacy)
-                continue
-            current, loss = self._step(current, take(self._train, rows), number, settings)
-            # Add up losses in at least float32, because a sum in half precision would soon stop growing.
-            means.add({"train_loss": loss.astype(np.promote_types(loss.dtype, np.float32))}, len(rows))
+        try:
+            for number, rows in enumerate(task.batches(self.train_examples)):
+                if task.privacy is not None:
+                    current = self._private_steps.step(current, rows, settings, task.privacy)
+                    continue
+                current, loss = self._step(current, take(self._train, rows), number, settings)
+                # Add up losses in at least float32, because a sum in half precision would soon stop growing.
+                means.add({"train_loss": loss.astype(np.promote_types(loss.dtype, np.float32))}, len(rows))
+        except TaskCancelled:
+            if self._kept_optimizer is not None:
+                _, arrays = _kind_and_arrays(current.optimizer_state)
+                self._kept_optimizer.save_cancelled(arrays, self.__copied_weights(current.params, task))
+            raise
 
         if self._kept_optimizer is not None:
             copied = self.__copied_weights(current.params, task)
@@ -213,7 +221,11 @@ class JaxLearner(Learner):
         def restored_leaf(path: Any, new_leaf: Any) -> Any:
             values = next(saved_arrays)
             # optax.inject_hyperparams has the learning rate in its state, and the user may have changed it.
-            return new_leaf if jax.tree_util.GetAttrKey("hyperparams") in path else array_like(new_leaf, values)
+            if jax.tree_util.GetAttrKey("hyperparams") in path:
+                return new_leaf
+            if isinstance(values, jax.Array):  # It has stayed on its devices, and needs no copy.
+                return jax.device_put(values, new_leaf.sharding) if is_placed(new_leaf) else values
+            return array_like(new_leaf, values)
 
         return start._replace(optimizer_state=jax.tree_util.tree_map_with_path(restored_leaf, start.optimizer_state))
 
@@ -259,10 +271,15 @@ def _first_array(examples: Examples) -> Any:
     return next(iter(jax.tree.leaves(examples)), None)
 
 
-def _kind_and_arrays(optimizer_state: Tree) -> tuple[str, list[Array]]:
+def _kind_and_arrays(optimizer_state: Tree) -> tuple[str, list[Any]]:
     """Return a text that identifies the kind of optimiser, and its arrays. The text has their paths, such as
     [0].mu["kernel"]."""
     leaves = jax.tree_util.tree_leaves_with_path(optimizer_state)
     kind = " ".join(jax.tree_util.keystr(path) for path, _ in leaves)
-    arrays = [np.asarray(leaf) for _, leaf in leaves]
+    # Single numbers go through NumPy, so that they have the same types as after a restart.
+    arrays = [leaf if np.ndim(leaf) else np.asarray(leaf) for _, leaf in leaves]
     return kind, arrays
+
+
+def _is_finite(array: Any) -> bool:
+    return bool(jax.numpy.isfinite(array).all())

@@ -28,6 +28,7 @@ from metisfl_learner.learner import (
     Evaluation,
     Learner,
     LearnerContext,
+    TaskCancelled,
     TrainingResult,
     TrainingTask,
     Weights,
@@ -37,6 +38,8 @@ from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.state.seeds import seed_generators
 
 _FLOAT16_EPSILON = 1e-3
+
+_TASK_METHODS = ("train", "evaluate", "evaluate_before_training", "evaluate_without_training")
 
 
 class KerasLearner(Learner):
@@ -114,7 +117,10 @@ class KerasLearner(Learner):
             model.optimizer.build(model.trainable_variables)
         record_placement(context, model)
 
-        self._optimizer_state = OptimizerState(context, model, keeps_optimizer(keep_optimizer, has_schedule(model)))
+        is_kept = keeps_optimizer(keep_optimizer, has_schedule(model))
+        # A subclass may call `fit` itself, as for fine-tuning before an evaluation, which changes the optimiser.
+        has_own_code = any(getattr(type(self), name) is not getattr(KerasLearner, name) for name in _TASK_METHODS)
+        self._optimizer_state = OptimizerState(context, model, is_kept, may_hold=not has_own_code)
         self._fitting = KerasFitting(context, model, data, callbacks, class_weight)
         self._accuracy_fault = metrics.accuracy_fault(model, train if self.train_examples else test)
         declare(self, "input_names", input_names(model, train, test))
@@ -174,7 +180,11 @@ class KerasLearner(Learner):
 
         full_rate = task.learning_rate if uses_task_rate else self._fitting.compiled_rate
         self._set_terms(weights, task, full_rate)
-        steps, logs = self._fitting.run(task, task.learning_rate if uses_task_rate else None)
+        try:
+            steps, logs = self._fitting.run(task, task.learning_rate if uses_task_rate else None)
+        except TaskCancelled:
+            self._optimizer_state.keep_cancelled()
+            raise
         self._optimizer_state.keep(logs.get("loss", 0.0))
 
         trained = weights_of(self.model)

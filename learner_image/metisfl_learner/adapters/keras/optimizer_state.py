@@ -23,10 +23,11 @@ class OptimizerState:
     short round.
     """
 
-    def __init__(self, context: LearnerContext, model: keras.Model, keep: bool) -> None:
+    def __init__(self, context: LearnerContext, model: keras.Model, keep: bool, *, may_hold: bool) -> None:
+        """Record the optimiser's initial values. With `may_hold`, a large state stays in the optimiser's variables."""
         self._model = model
         self._initial_values = [_compact(array_of(variable)) for variable in model.optimizer.variables]
-        self._kept_optimizer = KeptOptimizer(context) if keep else None
+        self._kept_optimizer = KeptOptimizer(context, _to_numpy, _is_finite, may_hold=may_hold) if keep else None
         self._loss_scale = KeptArrays(context, "loss-scale")
 
     def restore(self) -> None:
@@ -57,9 +58,14 @@ class OptimizerState:
         recover.
         """
         if self._kept_optimizer is not None:
-            self._kept_optimizer.save(self._kind(), _arrays(self._variables()), self._copied_weights())
+            self._kept_optimizer.save(self._kind(), self._variables(), self._copied_weights())
         if np.isfinite(as_numpy(loss)).all():
             self._loss_scale.save(_arrays(self._scale_variables()))
+
+    def keep_cancelled(self) -> None:
+        """Keep the state of a cancelled training, if nothing better is left for the next task."""
+        if self._kept_optimizer is not None:
+            self._kept_optimizer.save_cancelled(self._variables(), self._copied_weights())
 
     def _variables(self) -> Sequence[Any]:
         """Return the optimiser's own variables, without those of `KerasStepTerms`."""
@@ -137,9 +143,19 @@ def _arrays(variables: Sequence[Any]) -> list[Array]:
     return [array_of(variable) for variable in variables]
 
 
-def _assign(variables: Sequence[Any], values: Sequence[Array]) -> None:
+def _assign(variables: Sequence[Any], values: Sequence[Any]) -> None:
     for variable, value in zip(variables, values, strict=True):
-        variable.assign(value)
+        if value is not variable:
+            variable.assign(value)
+
+
+def _to_numpy(value: Any) -> Array:
+    return value if isinstance(value, np.ndarray) else array_of(value)
+
+
+def _is_finite(value: Any) -> bool:
+    """Return whether an array or a variable is finite, without fetching the variable from its device."""
+    return bool(np.isfinite(value).all() if isinstance(value, np.ndarray) else keras.ops.all(keras.ops.isfinite(value)))
 
 
 def _compact(array: Array) -> Array:

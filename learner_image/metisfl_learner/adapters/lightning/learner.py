@@ -24,7 +24,7 @@ from metisfl_learner.adapters.torch.tensors.sending import Send
 from metisfl_learner.adapters.torch.widening import required_autocast, trained_16_bit_types, widen
 from metisfl_learner.checks.ignored_settings import check_setting
 from metisfl_learner.checks.training_checks import check_steps, note_widening
-from metisfl_learner.learner import Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
+from metisfl_learner.learner import Evaluation, LearnerContext, TaskCancelled, TrainingResult, TrainingTask, Weights
 from metisfl_learner.pooling import PooledMetrics
 
 _BATCH_WITHOUT_TRAINING = 8
@@ -151,9 +151,13 @@ class LightningLearner(ModuleLearner):
             self._during_training(weights, task) as batches,
             self._trainers.new(self._device, on_validation_end=note_validation, **fitting.hooks()) as trainer,
         ):
-            trainer.fit(self.model, self._train_data_for_trainer(batches, task), self._val_data_for_trainer())
+            try:
+                trainer.fit(self.model, self._train_data_for_trainer(batches, task), self._val_data_for_trainer())
+            except TaskCancelled:
+                self._progress.keep_cancelled(trainer)
+                raise
             self._progress.keep(trainer, fitting.means.result())
-            # Free the optimisers' state now. A Trainer has reference cycles, so it is itself freed late.
+            # Free the optimisers now. A Trainer has reference cycles, so it is itself freed late.
             trainer.optimizers = []
 
         check_setting(self.context, task, "learning_rate", "configure_optimizers() sets it", fitting.learning_rates)

@@ -14,22 +14,27 @@ import torch
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.lightning.schedules import advance, contradicts
 from metisfl_learner.adapters.torch.batches import tensors_in
+from metisfl_learner.adapters.torch.kept_state import bytes_in, is_finite, read_state, write_state
 from metisfl_learner.adapters.torch.precision import has_collapsed
 from metisfl_learner.adapters.torch.weight_copies import move_copies, offsets_of
 from metisfl_learner.learner import Array, LearnerContext
-from metisfl_learner.state.checkpoints import Checkpoints
+from metisfl_learner.state.array_stores import Flat
+from metisfl_learner.state.optimizer_store import OptimizerStore
 
 _SCALER_SETTINGS = ("growth_factor", "backoff_factor", "growth_interval")
 
 _OPTIMIZER_DEFAULTS = 1
 """The position of the optimisers' defaults in the list that `_describe_setup` returns."""
 
+type _Moments = dict[str, Any]
+"""The part of a Trainer's state that has the size of the model: the optimisers' states for their parameters."""
+
 
 class KeptProgress:
     """A Trainer's progress, kept in the learner's state directory, or in memory without one."""
 
     def __init__(self, context: LearnerContext, keep_optimizer: bool) -> None:
-        self._store = Checkpoints(context, "trainer-state")
+        self._store = OptimizerStore[_Moments](context, "trainer-state", write_state, read_state)
         self._counters = KeptArrays(context, "trainer-counters")
         self._warn = context.warn
         self._keep_optimizer = keep_optimizer
@@ -60,12 +65,16 @@ class KeptProgress:
         self._settings = [_describe_settings(trainer, optimizer) for optimizer in trainer.optimizers]
         self.restore_counters(trainer)
         self._loss_scale = trainer.precision_plugin.state_dict()
-        stored = self._store.load(None)
+        stored, moments = self._store.take()
         if stored is None:
             return
 
         # The stored state only fits a Trainer with the same setup.
         saved = torch.load(io.BytesIO(stored.tobytes()), map_location="cpu", weights_only=True)
+        if moments is not None and moments["kinds"] == saved["kinds"]:
+            saved["offsets"] = moments["offsets"]
+            for state, of_parameters in zip(saved["states"], moments["states"], strict=False):
+                state["state"] = of_parameters
         kinds = _describe_setup(trainer)
         if "settings" in saved:
             # Ignore the optimisers' defaults here. They are compared below, as part of the settings.
@@ -120,11 +129,22 @@ class KeptProgress:
             states[-1] = self._loss_scale
 
         optimizer_states = states[: len(trainer.optimizers)]
-        if all(tensor.isfinite().all() for tensor in tensors_in(optimizer_states)):
-            file = io.BytesIO()
-            torch.save(state, file)
-            self._store.save(np.frombuffer(file.getbuffer(), np.uint8))
-            self._counters.save([_counters(trainer)])
+        if not all(map(is_finite, tensors_in(optimizer_states))):
+            return
+        nbytes = bytes_in(optimizer_states)
+        if self._store.is_large(nbytes):
+            moments = _pop_moments(state, trainer)
+            self._store.hold(moments, nbytes, _encode(state))
+        else:
+            self._store.save(_encode(state))
+        self._counters.save([_counters(trainer)])
+
+    def keep_cancelled(self, trainer: Any) -> None:
+        """Keep the moments of a cancelled training, if nothing better is left for the next task."""
+        if self._store.needs_cancelled:
+            moments = _pop_moments(self.state_of(trainer), trainer)
+            if all(map(is_finite, tensors_in(moments["states"]))):
+                self._store.hold_cancelled(moments)
 
     def state_of(self, trainer: Any) -> dict[str, Any]:
         """Return the Trainer's state in the form that is stored. Raises TypeError for a state that cannot be stored."""
@@ -134,6 +154,21 @@ class KeptProgress:
                 state["state"] = {}
         offsets = list(map(offsets_of, trainer.optimizers)) if self._keep_optimizer else []
         return {"kinds": _describe_setup(trainer), "settings": self._settings, "states": states, "offsets": offsets}
+
+
+def _pop_moments(state: dict[str, Any], trainer: Any) -> _Moments:
+    """Remove the moments from a result of `state_of`, and return them."""
+    moments = {"kinds": state["kinds"], "offsets": state.pop("offsets"), "states": []}
+    for optimizer_state in state["states"][: len(trainer.optimizers)]:
+        moments["states"].append(optimizer_state["state"])
+        optimizer_state["state"] = {}
+    return moments
+
+
+def _encode(state: dict[str, Any]) -> Flat:
+    file = io.BytesIO()
+    torch.save(state, file)
+    return np.frombuffer(file.getbuffer(), np.uint8)
 
 
 def _counters(trainer: Any) -> Array:

@@ -63,7 +63,7 @@ class Trainers:
         self._lightning = _package_of(module)
         base = self._lightning.Trainer
         length_properties = {name: _guarded_length_property(base, name) for name in _LENGTHS}
-        self._trainer_class = type("Trainer", (base,), length_properties)
+        self._trainer_class = type("Trainer", (base,), {**length_properties, "_teardown": _teardown})
 
         given_options = {name: value for name, value in options.items() if value is not None}
         self._options: dict[str, Any] = _DEFAULTS | given_options
@@ -166,6 +166,15 @@ def _guarded_length_property(base: type, name: str) -> property:
         return getattr(base, name).fget(trainer)
 
     return property(length)
+
+
+def _teardown(trainer: Any) -> None:
+    """End a Trainer's run, but leave the optimisers' state on its device. Lightning would move it to the CPU."""
+    optimizers, trainer.optimizers = trainer.optimizers, []
+    try:
+        super(type(trainer), trainer)._teardown()
+    finally:
+        trainer.optimizers = optimizers
 
 
 def _check_callbacks(trainer: Any) -> None:
