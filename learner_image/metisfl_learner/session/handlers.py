@@ -127,7 +127,7 @@ class TaskHandlers:
 
         running.begin_computing(pb.ACTIVITY_TRAINING)
         trained_from = await self._protection.describe_training(task, received.model, steps.prepared.layout)
-        allocate = self._result_memory.allocate
+        allocate = (lambda _: received.model) if steps.may_overwrite_received else self._result_memory.allocate
         result = await self._call(running, "train", lambda: steps.train(received, steps.charge(), allocate))
 
         if evaluation is not None:

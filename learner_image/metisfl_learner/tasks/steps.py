@@ -22,6 +22,7 @@ from metisfl.metrics.pooled import CONFUSION_MATRIX
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.schemes import Scheme
 from metisfl.shared_noise import SharedStep
 from metisfl.sites.gains import keep_outcomes
 from metisfl.wire.layout import Buffer, aligned_zeros
@@ -184,6 +185,16 @@ class TaskSteps:
     ) -> Result:
         """Train the model, and return its upload."""
         return self.encode(self.fit(received, paid, allocate), received)
+
+    @property
+    def may_overwrite_received(self) -> bool:
+        """Whether nothing needs the received model after the training, so that the trained one can take its memory."""
+        prepared = self.prepared
+        transport = prepared.encoder.transport
+        is_sent_whole = transport.scheme is Scheme.CLEAR and not transport.updates and not transport.control
+        is_compared = prepared.context.private_training or not self.gate.allows_fine_tuning
+        # Other learners may have kept the received arrays, or may return them.
+        return is_sent_whole and not is_compared and prepared.learner._only_reads_weights
 
     def fit(
         self, received: ReceivedModel, paid: PaidTraining | None, allocate: Callable[[int], Buffer] = aligned_zeros

@@ -1,13 +1,16 @@
 """The steps of a task, and what follows from their errors."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
+import torch
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.adapters.buffers import buffers
+from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.learner import TaskCancelled
 from metisfl_learner.tasks.execution import prepare
 from metisfl_learner.tasks.failures import failure_of
@@ -118,3 +121,19 @@ def test_the_text_of_an_exception_is_sent_only_if_it_is_shared_and_training_is_n
     assert ("patient 17" in message) == (share_text and not private)
     assert "ValueError" in message
     assert message.endswith("(task of round 4)")
+
+
+class Linear(TorchLearner):
+    def __init__(self, context):
+        super().__init__(context, torch.nn.Linear(2, 2), train=(torch.eye(2), torch.arange(2)))
+
+
+def test_a_trained_model_takes_the_memory_of_the_received_one_only_if_nothing_needs_that(steps, make_context):
+    plain = local_steps(TASK, prepare("mine:Linear", Linear, make_context()))
+    received = ReceivedModel(plain.initialise().content.buffers[0])
+    expected = plain.train(received, None).content.buffers[0].tobytes()
+
+    assert plain.may_overwrite_received
+    assert plain.train(received, None, lambda _: received.model).content.buffers[0].tobytes() == expected
+    assert not steps.may_overwrite_received, "its train() returns the received arrays"
+    assert not replace(plain, gate=Mock(allows_fine_tuning=False)).may_overwrite_received
