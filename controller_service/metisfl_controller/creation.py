@@ -8,16 +8,19 @@ from typing import Any, BinaryIO
 from prometheus_client import CollectorRegistry
 
 from metisfl.api.warnings import WarningReason
-from metisfl.federation.terms import transport_of
+from metisfl.federation.terms import is_plain_mean, transport_of
 from metisfl.host.files import remove_left_overs
 from metisfl.logs import ContextLogger
 from metisfl.project.study import kept_from
-from metisfl.spec import Federation
+from metisfl.schemes import Scheme
+from metisfl.spec import Federation, FederationSpec
+from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.controller import TRANSFER_PROCESS_BYTES
 from metisfl.spec.fields import quantity_bytes
 from metisfl.spec.gradient_steps import steps_of
 from metisfl.spec.initial_model import InitialModelSource
 from metisfl.user_code.kept_code import CodeFiles
+from metisfl.wire.transport import Transport
 from metisfl_controller.aggregation.compiler_process import CompilerProcess
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.memory import ModelMemory, default_budget, largest_budget, streams_that_fit
@@ -39,6 +42,7 @@ from metisfl_controller.state.requests import read_request
 from metisfl_controller.state.store import Store
 from metisfl_controller.state.warnings import WarningList
 from metisfl_controller.state.weights import Weighing
+from metisfl_controller.transfers.chunks import bytes_of
 from metisfl_controller.transfers.given_model import EarlierFederation, open_given_model
 from metisfl_controller.transfers.shared_memory import OtherProcesses
 from metisfl_controller.transfers.uploads import Uploads
@@ -112,6 +116,7 @@ async def create_conductor(
         streams=streams_that_fit(available_bytes, budget),
         limit=available_bytes,
         processes=processes,
+        is_plain=_is_plain(spec, transport) and not processes and not simulated,
     )
 
     committed = CommittedState(store, memory, transport, Weighing.of(spec))
@@ -138,11 +143,18 @@ async def create_conductor(
         clock=clock,
         plan=plan,
         simulated=simulated,
-        join=b"".join if others is None else others.memory.join,
+        join=bytes_of if others is None else others.memory.join,
         log=log,
         open_given_model=_given_model_opener(federation, settings, memory.directory, log, committed.warnings),
         requested=RequestedRound.stored(request, clock()) if request else None,
     )
+
+
+def _is_plain(spec: FederationSpec, transport: Transport) -> bool:
+    """Return whether each version is the mean of whole models, and is sent as it is."""
+    is_fedavg = spec.aggregation.rule is AggregationRule.FED_AVG and not spec.aggregation.keep_updates
+    is_sent_as_it_is = transport.scheme is Scheme.CLEAR and not transport.updates and transport.packer is None
+    return is_plain_mean(spec) and is_fedavg and is_sent_as_it_is
 
 
 def _given_model_opener(

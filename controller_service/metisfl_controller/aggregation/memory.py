@@ -13,24 +13,33 @@ If this and one slot fit the budget, everything is in memory, with as many slots
 written to files. Otherwise, everything of the size of a model is a file in the state directory, and is processed in
 tiles.
 
+A *large* model has at least LARGE_MODEL_BYTES. Its chunk messages are created while they are sent, and a round with no
+more participants than slots needs no sums. If the rule is also a plain mean, the next model takes the memory of the
+served one, and sums that do not fit are the only thing in a file. Two learners then need memory for three models.
+
 gRPC holds a few MiB for each transfer of a large model. The number of transfers is limited so that these buffers fit
 into the rest of the budget, and into the memory that the budget and the process itself leave (`streams_that_fit`).
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from metisfl.spec.controller import PROCESS_BYTES, TRANSFER_PROCESS_BYTES
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation.mapped import mapped_zeros
+from metisfl_controller.aggregation.spare_memory import SpareMemory
 
 DEFAULT_SHARE = 0.6
 """The default budget's share of the available memory. The rest is for the process, transfers and the disk cache."""
 
 ON_DISK_BYTES = 512 << 20
 """The least memory that a controller needs if its models are in files, because the page cache counts as well."""
+
+LARGE_MODEL_BYTES = 64 << 20
+"""From this size on, copies of a model matter more than the work that they save."""
 
 SMALLEST_BUDGET = 16 << 20
 """A tight memory limit never lowers the budget below this, so that small models stay in memory."""
@@ -67,6 +76,10 @@ The plan reserves it for each spare slot and each advance grant, because there c
 
 HISTORY_BYTES = 64 << 20
 """Disk space that is kept free for the history."""
+
+
+def is_large(layout: Layout) -> bool:
+    return layout.nbytes >= LARGE_MODEL_BYTES
 
 
 def sums_bytes(layout: Layout) -> int:
@@ -116,6 +129,8 @@ class MemoryPlan:
     """Number of uploads that may arrive at once, beyond one for each slot."""
     downloads: int = 0
     """Number of downloads whose buffers the budget covers."""
+    sums_on_disk: bool = False
+    """Whether the sums are in a mapped file, although the slots and the models are in memory."""
 
     @classmethod
     def of(
@@ -128,14 +143,16 @@ class MemoryPlan:
         travelling: int = 1,
         stored_updates: int = 0,
         processes: int = 0,
+        models: int = 2,
     ) -> MemoryPlan:
         """Divide a memory budget in bytes among the models and the uploads of a federation with this layout.
 
         `upload_bytes`: size of an encoded upload. `kept_bytes`: memory that the rule needs. `max_slots`: upper limit,
         even if more would fit. `travelling`: number of versions that are kept in encoded form. `stored_updates`: number
-        of whole models that a round's updates add to the disk. `processes`: number of transfer processes.
+        of whole models that a round's updates add to the disk. `processes`: number of transfer processes. `models`:
+        number of versions that exist at once in full precision.
         """
-        free_bytes = budget - (kept_bytes + (2 + travelling) * layout.nbytes)
+        free_bytes = budget - (kept_bytes + (models + travelling) * layout.nbytes)
         wanted_slots = min(max_slots, max(SLOTS, SLOTS_PER_PROCESS * processes, SMALL_BYTES // max(1, upload_bytes)))
         commit_bytes = kept_bytes + (2 + stored_updates) * layout.nbytes + HISTORY_BYTES
 
@@ -169,7 +186,8 @@ class ModelMemory:
     `travelling`: number of versions that are kept in encoded form. `stored`: the layout of a model's versions as the
     controller has them, which differs if they are encrypted. `stored_updates`: see `MemoryPlan.of`. `streams`: see
     `streams_that_fit`. `limit`: the bytes that the main process may use, if that is known. `processes`: see
-    `MemoryPlan.of`.
+    `MemoryPlan.of`. `is_plain`: the rule keeps only sums and needs no base, and this process sends versions as they
+    are.
     """
 
     budget: int
@@ -182,6 +200,12 @@ class ModelMemory:
     streams: int = MOST_STREAMS
     limit: int | None = None
     processes: int = 0
+    is_plain: bool = False
+    _spare: SpareMemory = field(default_factory=SpareMemory, compare=False)
+
+    def holds_one_model(self, layout: Layout) -> bool:
+        """Return whether the served version has to leave the memory before the next one is computed."""
+        return self.is_plain and is_large(layout)
 
     def shortage(self, layout: Layout) -> str | None:
         """Return a message if the process would be killed for lack of memory with this model, and otherwise None."""
@@ -199,9 +223,22 @@ class ModelMemory:
         stored = self.stored(layout)
         kept = self.kept_bytes(layout)
         nbytes = stored.nbytes if upload_bytes is None else upload_bytes
-        plan = MemoryPlan.of(
-            self.budget, stored, nbytes, kept, self.max_slots, self.travelling, self.stored_updates, self.processes
+        plan_of = partial(
+            MemoryPlan.of,
+            self.budget,
+            stored,
+            nbytes,
+            max_slots=self.max_slots,
+            stored_updates=self.stored_updates,
+            processes=self.processes,
         )
+        if not self.holds_one_model(layout):
+            return replace(plan_of(kept, travelling=self.travelling), streams=self.streams)
+
+        plan = plan_of(kept, travelling=0, models=1)
+        without_sums = plan_of(0, travelling=0, models=1)
+        if plan.on_disk and not without_sums.on_disk and without_sums.slots > 1:
+            plan = replace(without_sums, sums_on_disk=True, commit_bytes=plan.commit_bytes)
         return replace(plan, streams=self.streams)
 
     def downloads(self, layout: Layout | None) -> int:
@@ -211,6 +248,13 @@ class ModelMemory:
     def allocator(self, layout: Layout) -> Callable[[int], Buffer]:
         """A function that allocates zeroed, aligned buffers for models with this layout and their sums. It raises
         OSError if there is not enough disk space."""
-        if not self.plan(layout).on_disk:
-            return aligned_zeros
-        return lambda nbytes: mapped_zeros(self.directory, nbytes)
+        plan = self.plan(layout)
+
+        def allocate(nbytes: int) -> Buffer:
+            if plan.on_disk or (plan.sums_on_disk and nbytes > layout.nbytes):
+                return mapped_zeros(self.directory, nbytes)
+            if is_large(layout) and nbytes == layout.nbytes:
+                return self._spare.allocate(nbytes)
+            return aligned_zeros(nbytes)
+
+        return allocate

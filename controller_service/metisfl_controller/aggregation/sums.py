@@ -1,6 +1,7 @@
 """Weighted sums of uploads, one flat float64 array for each segment of the layout."""
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -15,6 +16,8 @@ from metisfl_controller.aggregation.mapped import is_mapped, tiles
 _PIECE = 1 << 18
 """Number of elements whose magnitudes are compared together: 1 MiB of single precision."""
 
+_NO_SUMS = np.empty(0)
+
 
 class Term(NamedTuple):
     """A term of a weighted sum: weight · content."""
@@ -28,11 +31,17 @@ class SegmentSums:
     result does not depend on how they are divided into calls."""
 
     def __init__(self, encoded: EncodedSegment, allocate: Callable[[int], Buffer]) -> None:
-        """Allocate the sums for a segment that is `encoded` in this way in the terms. `allocate` may raise OSError."""
+        """Prepare the sums for a segment that is `encoded` in this way in the terms."""
         self.encoded = encoded
-        self.values = allocate(8 * encoded.segment.elements).view(np.float64)
+        self._allocate = allocate
         self.empty = True
         """Whether the sums are 0, whatever their memory contains."""
+
+    @cached_property
+    def values(self) -> NDArray[np.float64]:
+        """The sums. They are allocated on first use, as a mean of terms that come together needs none. Raises
+        OSError."""
+        return self._allocate(8 * self.encoded.segment.elements).view(np.float64)
 
     def add(self, terms: Sequence[Term], encoded: EncodedSegment | None = None) -> None:
         """Add terms to the sums. Several terms at once cost less than one at a time.
@@ -56,10 +65,11 @@ class SegmentSums:
         """
         source, mapped_arrays = _source_and_mapped_arrays(self.encoded, terms)
         added_base = base if share else None
+        sums = _NO_SUMS if self.empty else self.values
         non_finite_count = 0
-        for start, stop in tiles(self.values.size, read=[self.values, *mapped_arrays, added_base], written=[out]):
+        for start, stop in tiles(out.size, read=[sums, *mapped_arrays, added_base], written=[out]):
             non_finite_count += finish(
-                self.values, source, start, stop, empty=self.empty, total=divisor, out=out, base=added_base, share=share
+                sums, source, start, stop, empty=self.empty, total=divisor, out=out, base=added_base, share=share
             )
         require_finite(non_finite_count, out)
 
@@ -69,11 +79,12 @@ def write_scaled(
 ) -> None:
     """Write scale · content + share · base into `out`, for a floating-point segment. Raises ValueError if a result is
     not finite."""
-    no_sums = np.empty(0)
     source, mapped_arrays = _source_and_mapped_arrays(encoded, [Term(content, scale)])
     non_finite_count = 0
     for start, stop in tiles(out.size, read=[base, *mapped_arrays], written=[out]):
-        non_finite_count += finish(no_sums, source, start, stop, empty=True, total=1.0, out=out, base=base, share=share)
+        non_finite_count += finish(
+            _NO_SUMS, source, start, stop, empty=True, total=1.0, out=out, base=base, share=share
+        )
     require_finite(non_finite_count, out)
 
 

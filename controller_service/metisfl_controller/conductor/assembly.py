@@ -15,6 +15,7 @@ from metisfl.spec.server_optimizer import RateSchedule
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.codecs import Encoding
 from metisfl_controller.aggregation.engine import Engine
+from metisfl_controller.aggregation.memory import is_large
 from metisfl_controller.aggregation.noisy import effective_aggregation
 from metisfl_controller.aggregation.optimizers.schedule import rate_factor
 from metisfl_controller.aggregation.rule import Rule, RuleContext
@@ -63,7 +64,7 @@ from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdates
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.tracking.trackers import Trackers
-from metisfl_controller.transfers.chunks import Join
+from metisfl_controller.transfers.chunks import Join, bytes_of
 from metisfl_controller.transfers.frozen import FrozenUploads
 from metisfl_controller.transfers.uploads import Uploads
 
@@ -85,7 +86,7 @@ def assemble_conductor(
     requested: RequestedRound | None = None,
     plan: Plan | None = None,
     simulated: bool = False,
-    join: Join = b"".join,
+    join: Join = bytes_of,
 ) -> Conductor:
     """Return a conductor that has not been started yet. Call this on the event loop.
 
@@ -170,7 +171,10 @@ def assemble_conductor(
             specs.in_effect(), encoding, committed, summation, monitor, machine, falling_rate
         ),
         order_of=lambda rule: order_of(
-            rule, lambda: machine.participants, deterministic=specs.in_effect().aggregation.deterministic
+            rule,
+            lambda: machine.participants,
+            deterministic=specs.in_effect().aggregation.deterministic,
+            slots=0 if simulated else _slots_instead_of_sums(specs.in_effect(), committed),
         ),
         update_writer=update_writer,
         compile_for=compilation.compile_for,
@@ -307,6 +311,16 @@ def _create_rule(
     # With protocol Asynchronous, each version is mixed with the previous one, so the rule needs that as its base.
     rule.needs_base |= spec.protocol.type is ProtocolType.ASYNCHRONOUS
     return rule
+
+
+def _slots_instead_of_sums(spec: FederationSpec, committed: CommittedState) -> int:
+    """Return the most participants whose uploads wait in their slots until the round closes."""
+    assert committed.layout is not None
+    assert committed.uploads is not None
+    # With updates from earlier rounds, there can be more uploads than participants.
+    if not is_large(committed.layout) or spec.protocol.outlives_versions:
+        return 0
+    return committed.memory.plan(committed.layout, committed.uploads.nbytes).slots
 
 
 def _settled_below(machine: Machine) -> dict[MetricSource, int]:

@@ -12,7 +12,8 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import ATTACHED_BYTES
 from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_controller.state.registry import Learner
-from metisfl_controller.transfers.downloads import Download, RetiredError
+from metisfl_controller.transfers.chunks import RetiredError
+from metisfl_controller.transfers.downloads import Download
 
 AT_A_TIME = 16
 """Number of models that are attached in one pass of the event loop. It frees the copies that were sent in between."""

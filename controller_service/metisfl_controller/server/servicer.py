@@ -31,7 +31,8 @@ from metisfl_controller.server.outbox import Outbox
 from metisfl_controller.state.records import DiskFailedError, StateError
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
 from metisfl_controller.transfers.checks import UploadError
-from metisfl_controller.transfers.downloads import Download, RetiredError
+from metisfl_controller.transfers.chunks import RetiredError
+from metisfl_controller.transfers.downloads import Download
 
 
 class DisconnectedError(Exception):

@@ -19,20 +19,18 @@ from numpy.typing import NDArray
 
 from metisfl.host.durability import make_directory, sync
 from metisfl.host.files import renaming
-from metisfl.host.platforms import sync_data
+from metisfl.host.platforms import drop_cached, sync_data
 from metisfl.text import shortened
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.tensor_files import TensorLocation, content, pieces, read_header
 from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, is_mapped, mapped_file, release
+from metisfl_controller.aggregation.memory import LARGE_MODEL_BYTES
 
 type Allocate = Callable[[int], Buffer]
 """Allocates a zeroed, aligned buffer with this number of bytes."""
 
 _UNFINISHED = re.compile(r"(v[0-9-]+(-rule)?|frozen)\.tmp")
 """Temporary files of versions, rules' states, stored updates, and frozen tensors."""
-
-_LARGE_BYTES = 256 << 20
-"""Larger files are synced while they are written, because dirty pages could fill a container's memory."""
 
 _HASHED_BESIDE_BYTES = 1 << 20
 """From this size on, a second thread computes the checksum while the file is written and synced."""
@@ -60,7 +58,7 @@ def write_tensors(path: Path, tensors: Mapping[str, NDArray[Any]], metadata: dic
             pieces_of_file = _hashed(digest.update, pieces_of_file)
 
         with renaming(unfinished, path):
-            size = _write(unfinished, pieces_of_file, large=nbytes > _LARGE_BYTES)
+            size = _write(unfinished, pieces_of_file, large=nbytes >= LARGE_MODEL_BYTES)
         sync(path.parent)
         if hashing is not None:
             hashing.result()
@@ -75,7 +73,11 @@ def _hashed(update: Callable[[memoryview], None], content: Iterable[Buffer]) -> 
 
 
 def _write(path: Path, content: Iterable[Buffer], *, large: bool) -> int:
-    """Write a file and sync it. Returns its size."""
+    """Write a file and sync it. Returns its size.
+
+    A `large` file is synced while it is written, because dirty pages could fill a container's memory. Its synced pages
+    then leave the cache, so that the next ones reuse them: new pages cost more time than the disk.
+    """
     size = synced_size = 0
     with path.open("wb") as file:
         for piece in content:
@@ -85,6 +87,7 @@ def _write(path: Path, content: Iterable[Buffer], *, large: bool) -> int:
             if large and size - synced_size >= WRITTEN_BACK_BYTES:
                 file.flush()
                 sync_data(file.fileno())
+                drop_cached(file.fileno())
                 synced_size = size
         file.flush()
         os.fsync(file.fileno())

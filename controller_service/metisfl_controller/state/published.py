@@ -3,21 +3,27 @@
 The file of a version only contains tensors that are sent in every round, and frozen tensors have a separate file. The
 published file is assembled from both while it is read, so it needs no disk space. Frozen tensors come first, so that
 their part of the checksum is only computed once.
+
+Its header differs from that of the version's file, so each has its own SHA-256, and archives contain both. A new
+version is not read back for that: both are computed from memory, side by side, while its file is written.
 """
 
 import hashlib
 import io
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from numpy.typing import NDArray
+
 from metisfl.archive.manifest import FROZEN_FILE
 from metisfl.wire.layout import Layout, TensorSpec
 from metisfl.wire.model_files import published_metadata
-from metisfl.wire.tensor_files import PIECE_BYTES, header, nbytes_of, read_header, widest_first
+from metisfl.wire.tensor_files import PIECE_BYTES, header, nbytes_of, pieces, read_header, widest_first
 from metisfl.wire.unsent import UnsentTensors
+from metisfl_controller.aggregation.mapped import release
 from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.records import PublishedFile
 
@@ -53,6 +59,8 @@ class PublishedForm:
             *self._travelling_ties,
         ]
         self._tensors = [whole[name] for name in names]
+        self._travelling = [*(tensor.name for tensor in travelling), *self._travelling_ties.values()]
+        """The names of the version's tensors in the order in which they are published, with repeats for ties."""
 
         self._frozen_header = header(frozen, {})
         self._frozen_bytes = _total_bytes(frozen)
@@ -64,7 +72,7 @@ class PublishedForm:
 
     def open(self, version: Path) -> BinaryIO:
         """The published file of a version, for reading. Raises OSError or ValueError."""
-        file_header = self._header(version)
+        file_header = self._header(read_metadata(version))
         with ExitStack() as undo:
             spans = [_Span(io.BytesIO(file_header), 0, len(file_header))]
             if self._frozen is not None:
@@ -81,39 +89,57 @@ class PublishedForm:
         The first call also reads the frozen tensors, and checks them against their committed checksum. Raises OSError
         or ValueError.
         """
-        file_header = self._header(version)
-        nbytes = len(file_header) + self._tensor_bytes
-        with self.open(version) as file:
-            # All versions begin with the same frozen tensors, so the hash of that part is computed once and copied.
-            if file_header not in self._prefix_digests:
-                self._prefix_digests[file_header] = self._hash_prefix(file_header, file)
-            digest = self._prefix_digests[file_header].copy()
-            start = file.seek(len(file_header) + self._frozen_bytes + self._tied_bytes)
-            for piece in _read_pieces(file, nbytes - start):
-                digest.update(piece)
-        return PublishedFile(digest.hexdigest(), nbytes)
+        with version.open("rb") as file:
+            spans = list(self._spans(file, self._travelling_ties))
+            content = _read_pieces(_Joined(spans), sum(span.nbytes for span in spans))
+            return self._describe(read_metadata(version), content)
 
-    def _header(self, version: Path) -> bytes:
-        """Return the safetensors header of the published file for the version that is stored at this path."""
-        return header(self._tensors, published_metadata(read_metadata(version)))
+    def describe_tensors(self, tensors: Mapping[str, NDArray[Any]], metadata: Mapping[str, str]) -> PublishedFile:
+        """Return what `describe` will return for the version whose file gets these contiguous tensors and metadata."""
 
-    def _hash_prefix(self, head: bytes, file: BinaryIO) -> Any:
+        def content() -> Iterator[memoryview]:
+            for name in self._travelling:
+                for piece in pieces(tensors[name]):
+                    yield piece.data
+                    release(piece, written=False)
+
+        return self._describe(metadata, content())
+
+    def _describe(self, metadata: Mapping[str, str], travelling: Iterable[bytes | memoryview]) -> PublishedFile:
+        file_header = self._header(metadata)
+        # All versions begin with the same frozen tensors, so the hash of that part is computed once and copied.
+        if file_header not in self._prefix_digests:
+            self._prefix_digests[file_header] = self._hash_prefix(file_header)
+        digest = self._prefix_digests[file_header].copy()
+        for piece in travelling:
+            digest.update(piece)
+        return PublishedFile(digest.hexdigest(), len(file_header) + self._tensor_bytes)
+
+    def _header(self, metadata: Mapping[str, str]) -> bytes:
+        """Return the safetensors header of the published file for a version with this metadata."""
+        return header(self._tensors, published_metadata(metadata))
+
+    def _hash_prefix(self, head: bytes) -> Any:
         """Hash the published file up to the first tensor that is sent in every round, and check the frozen tensors."""
         digest = hashlib.sha256(head)
+        if self._frozen is None:
+            return digest
+
         frozen_digest = hashlib.sha256(self._frozen_header)
-        file.seek(len(head))
-        for piece in _read_pieces(file, self._frozen_bytes):
-            digest.update(piece)
-            frozen_digest.update(piece)
+        with (self._directory / FROZEN_FILE).open("rb") as frozen_file:
+            file = _Joined(self._spans(frozen_file, self._frozen_ties))
+            for piece in _read_pieces(file, self._frozen_bytes):
+                digest.update(piece)
+                frozen_digest.update(piece)
 
-        frozen_sha256 = frozen_digest.hexdigest()
-        if self._frozen is not None and frozen_sha256 != self._frozen.sha256:
-            raise ValueError(
-                f"{FROZEN_FILE} is damaged: its SHA-256 is {frozen_sha256}, and {self._frozen.sha256} was committed"
-            )
+            frozen_sha256 = frozen_digest.hexdigest()
+            if frozen_sha256 != self._frozen.sha256:
+                raise ValueError(
+                    f"{FROZEN_FILE} is damaged: its SHA-256 is {frozen_sha256}, and {self._frozen.sha256} was committed"
+                )
 
-        for piece in _read_pieces(file, self._tied_bytes):
-            digest.update(piece)
+            for piece in _read_pieces(file, self._tied_bytes):
+                digest.update(piece)
         return digest
 
     def _spans(self, file: BinaryIO, ties: dict[str, str]) -> Iterator[_Span]:
@@ -165,7 +191,7 @@ class _Joined(io.RawIOBase):
         super().close()
 
 
-def _read_pieces(file: BinaryIO, nbytes: int) -> Iterator[bytes]:
+def _read_pieces(file: _Joined, nbytes: int) -> Iterator[bytes]:
     """Yield the next `nbytes` bytes of a file in pieces. Raises ValueError if the file ends earlier."""
     while nbytes:
         piece = file.read(min(PIECE_BYTES, nbytes))

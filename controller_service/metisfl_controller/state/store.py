@@ -44,7 +44,7 @@ from metisfl_controller.state.learner_code import LearnerCode, write_learner_cod
 from metisfl_controller.state.members import Member, keep_first_groups, write_members
 from metisfl_controller.state.method import Method, write_method
 from metisfl_controller.state.metric_details import MetricDetails, write_details
-from metisfl_controller.state.models import Allocate, read_model, write_model
+from metisfl_controller.state.models import Allocate, read_model, write_tensors
 from metisfl_controller.state.opening import Start, open_state
 from metisfl_controller.state.panels import read_panels, write_panel
 from metisfl_controller.state.partitions import PartitionTables
@@ -364,10 +364,12 @@ class Store:
             self._masked_sums.forget()
 
         self._masked_sums.clean()
-        versions_to_keep = {*keep, *self._always_kept}
-        if self.best_by:
-            versions_to_keep |= self.history.possibly_best(self.best_by)
-        self._prune(versions_to_keep)
+        self._prune(keep, self.keep_versions)
+
+    def make_room(self, keep: Set[int]) -> None:
+        """Remove the files that the next commit would remove, so that they and the new version never take space
+        together. The newest version always stays."""
+        self._prune(keep, max(1, self.keep_versions - 1))
 
     def write_masked_sum(self, masked: MaskedSum, content: Buffer) -> None:
         """Store a masked sum. Call this before learners are asked to open it."""
@@ -482,15 +484,19 @@ class Store:
         if self.encryption is not None:
             layout, encryption_metadata = self.encryption.file_of(version, layout, self._versions.ties)
             metadata |= encryption_metadata
-        sha256, size = write_model(path, layout, model, metadata)
-        return StoredVersion(
-            version, sha256, size, created_at=time.time(), stored=True, whole=self._versions.describe(path), name=name
-        )
+        tensors = layout.views(model)
+        with self._versions.describing(tensors, metadata) as published:
+            sha256, size = write_tensors(path, tensors, metadata)
+            return StoredVersion(version, sha256, size, time.time(), stored=True, whole=published(), name=name)
 
-    def _prune(self, keep: Set[int]) -> None:
-        """Delete outdated rule states, and all model files except the newest `keep_versions` and those in `keep`."""
+    def _prune(self, keep: Set[int], newest: int) -> None:
+        """Delete outdated rule states, and all model files except the `newest`, the possibly best ones, and those in
+        `keep`."""
+        keep = {*keep, *self._always_kept}
+        if self.best_by:
+            keep |= self.history.possibly_best(self.best_by)
         stored_rows = self._database.execute("SELECT version FROM versions WHERE stored ORDER BY version").fetchall()
-        for (version,) in stored_rows[: -self.keep_versions]:
+        for (version,) in stored_rows[:-newest]:
             if version not in keep:
                 (self.directory / "models" / model_file(version)).unlink(missing_ok=True)
                 self._database.execute("UPDATE versions SET stored = 0 WHERE version = ?", (version,))

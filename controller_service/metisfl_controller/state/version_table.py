@@ -1,10 +1,14 @@
 """The table `versions`, and the model's unsent tensors."""
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
+
+from numpy.typing import NDArray
 
 from metisfl.formats import ENCRYPTED_VERSIONS, PUBLISHED_INPUT_NAMES, UNSENT_TENSORS, migrate_state, state_format
 from metisfl.proto.v1 import model_pb2
@@ -56,14 +60,14 @@ class VersionTable:
         self.ties = unsent.tied_to(tensor.name for tensor in layout.tensors)
 
     def _form_of(self, file: Path) -> PublishedForm | None:
-        """Return the form in which a version's file is published, or None if it is published as it is.
+        return self._form and self._form_with(read_metadata(file))
+
+    def _form_with(self, metadata: Mapping[str, str]) -> PublishedForm | None:
+        """Return the form in which a version with this metadata is published, or None if it is published as it is.
 
         An encrypted version is published with the frozen tensors. Its own ties are added when it is decrypted.
         """
-        if self._form is None:
-            return None
-        metadata = read_metadata(file)
-        if METADATA_KEY not in metadata:
+        if self._form is None or METADATA_KEY not in metadata:
             return self._form
 
         if self._encrypted_form is None and (encryption := encryption_in(metadata)):
@@ -91,6 +95,19 @@ class VersionTable:
         """
         form = self._form_of(file)
         return None if form is None else form.describe(file)
+
+    @contextmanager
+    def describing(
+        self, tensors: Mapping[str, NDArray[Any]], metadata: Mapping[str, str]
+    ) -> Iterator[Callable[[], PublishedFile | None]]:
+        """Describe a version in another thread while the caller writes its file, and yield a function that waits for
+        the result of `describe`."""
+        form = self._form_with(metadata)
+        if form is None:
+            yield lambda: None
+            return
+        with ThreadPoolExecutor(1, thread_name_prefix="describing") as thread:
+            yield thread.submit(form.describe_tensors, tensors, metadata).result
 
     def open(self, file: Path) -> BinaryIO:
         """The published file of a version, for reading. Raises OSError or ValueError."""

@@ -13,11 +13,7 @@ from metisfl.wire.layout import Buffer
 from metisfl.wire.sections import Sections
 from metisfl.wire.unsent import FrozenSection
 from metisfl_controller.aggregation.mapped import mapped_file
-from metisfl_controller.transfers.chunks import Chunk, Chunks, Join, MappedChunks, chunks_of
-
-
-class RetiredError(Exception):
-    """The download was interrupted. It can be resumed by another request."""
+from metisfl_controller.transfers.chunks import Chunk, Chunks, Join, MappedChunks, RetiredError, bytes_of, chunks_of
 
 
 @dataclass(frozen=True)
@@ -32,8 +28,8 @@ class Attachment:
 class Download:
     """Encoded sections that learners can download as a stream of messages.
 
-    The messages are normally created once, immediately, and kept in memory. If `contents` are mapped files, or with
-    `on_demand`, the contents are kept instead, and the messages are created while they are sent. `join` puts
+    The messages are normally created once, immediately, and kept in memory. If `contents` are large or mapped files,
+    or with `on_demand`, the contents are kept instead, and the messages are created while they are sent. `join` puts
     together the messages that are kept.
     """
 
@@ -45,7 +41,7 @@ class Download:
         packer: Zstd | None = None,
         *,
         on_demand: bool = False,
-        join: Join = b"".join,
+        join: Join = bytes_of,
     ) -> None:
         self._what = what
         self._sizes = [section.encoded_bytes for section in header.sections]
@@ -91,6 +87,8 @@ class Download:
     def retire(self) -> None:
         """Interrupt the current downloads, because the memory is needed. They can be resumed."""
         self._retired = True
+        for chunks in self._chunks:
+            chunks.retire()
 
     async def chunks(self, offsets: Sequence[int], names: Mapping[str, str] | None = None) -> AsyncIterator[Chunk]:
         """Yield the messages of the download, from these offsets on. The first and the last have no payload.
@@ -130,7 +128,7 @@ class GlobalModel(Download):
         packer: Zstd | None = None,
         *,
         on_demand: bool = False,
-        join: Join = b"".join,
+        join: Join = bytes_of,
     ) -> None:
         self.version = version
         self.sections = sections
@@ -140,11 +138,15 @@ class GlobalModel(Download):
     async def has_weights_of(self, other: GlobalModel) -> bool:
         """Whether learners receive the same weights from both versions. It compares the checksums of chunks up to the
         first difference, which is usually in the first chunk."""
-        others = other._chunks[0].stream(0)
-        async for chunk in self._chunks[0].stream(0):
-            if chunk.checksum != (await anext(others)).checksum:
+        others = other._chunks[0].checksums()
+        async for checksum in self._chunks[0].checksums():
+            if checksum != await anext(others):
                 return False
         return True
+
+    async def keep_checksums(self) -> None:
+        """Let `has_weights_of` work even after `retire`."""
+        await self._chunks[0].checksum()
 
 
 class HeldDownload(Download):
@@ -157,7 +159,7 @@ class HeldDownload(Download):
         sections: Sections | None,
         contents: Sequence[Buffer],
         packer: Zstd | None,
-        join: Join = b"".join,
+        join: Join = bytes_of,
     ) -> None:
         self.version = version
         self.step = step

@@ -34,6 +34,12 @@ def sync_data(descriptor: int) -> None:
         os.fsync(descriptor)
 
 
+def drop_cached(descriptor: int) -> None:
+    """On Linux, free the memory that caches the synced parts of a file. Raises OSError."""
+    if sys.platform == "linux":
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def reserve(descriptor: int, size: int) -> None:
     """Set the size of a new file. On Linux, this reserves the disk space and raises OSError if there is not enough."""
     if sys.platform == "linux":

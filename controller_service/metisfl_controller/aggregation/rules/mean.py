@@ -59,7 +59,7 @@ class WeightedMean(ConfiguredRule):
     before it is rounded, once, to the tensor's dtype; integers are exact while Σ p_k · |x| stays below 2^53."""
 
     def __init__(self, encoding: Encoding, options: MeanOptions = PLAIN) -> None:
-        """Allocate the running sums for uploads with this `encoding`."""
+        """Prepare the running sums for uploads with this `encoding`."""
         self._encoding = encoding
         self._allocate = options.allocate
         self._clip = options.clip

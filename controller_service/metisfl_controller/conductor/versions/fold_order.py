@@ -4,12 +4,16 @@ Deterministic aggregation adds updates in the order of the learners, because flo
 their terms. So an update waits until every learner before it has delivered or has left the round permanently. A lost
 learner may return, so updates wait for it until the round closes. There is one exception: if a learner joins a running
 round or becomes a member again, updates of learners after it may already have been added.
+
+The sums of a mean are twice as large as an upload. So if a large model's round has a slot for each participant, its
+uploads stay there, and the mean is computed from them in one pass.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from metisfl_controller.aggregation.rule import Rule
+from metisfl_controller.aggregation.rules.mean import WeightedMean
 from metisfl_controller.rounds.bookkeeping.learners import by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant, Standing
 from metisfl_controller.rounds.messages import Fold
@@ -22,6 +26,8 @@ class FoldOrder(ABC):
     """The verified uploads of one round that have not been folded yet."""
 
     def __init__(self) -> None:
+        self.has_slots_for_all: Callable[[], bool] = lambda: False
+        """Returns whether the round's uploads should wait in their slots until it closes."""
         self._waiting_folds: dict[TaskId, Fold] = {}
 
     def arrived(self, fold: Fold) -> None:
@@ -29,6 +35,11 @@ class FoldOrder(ABC):
 
     def holds(self, fold: Fold) -> bool:
         return fold.task in self._waiting_folds
+
+    def due(self) -> Iterator[Fold]:
+        """Remove and yield the uploads that can be folded now."""
+        while not self.has_slots_for_all() and (fold := self.next()):
+            yield fold
 
     @abstractmethod
     def next(self) -> Fold | None:
@@ -117,8 +128,14 @@ class LearnerOrder(FoldOrder):
         return None
 
 
-def order_of(rule: Rule, participants: Callable[[], Mapping[str, Participant]], *, deterministic: bool) -> FoldOrder:
-    """Choose the order in which a rule gets the uploads. `participants` returns those of the open round."""
+def order_of(
+    rule: Rule, participants: Callable[[], Mapping[str, Participant]], *, deterministic: bool, slots: int = 0
+) -> FoldOrder:
+    """Choose the order in which a rule gets the uploads. `participants` returns those of the open round. Up to `slots`
+    uploads may wait for the end of their round, if that saves the sums."""
     if rule.gathers:
         return AtRoundEnd()
-    return LearnerOrder(participants) if deterministic else ArrivalOrder()
+    order = LearnerOrder(participants) if deterministic else ArrivalOrder()
+    if slots and isinstance(rule, WeightedMean):
+        order.has_slots_for_all = lambda: len(participants()) <= slots
+    return order

@@ -28,7 +28,7 @@ from metisfl.wire.limits import ATTACHED_BYTES
 from metisfl.wire.sections import Sections
 from metisfl.wire.segments import Form
 from metisfl_controller.aggregation.mapped import tiles
-from metisfl_controller.transfers.chunks import Join
+from metisfl_controller.transfers.chunks import Join, bytes_of
 from metisfl_controller.transfers.downloads import HeldDownload
 
 _ROUND_TRIP_BYTES = ATTACHED_BYTES
@@ -51,7 +51,7 @@ class Held:
 class HeldModels:
     """The held models of the versions in memory, and the latest differences, for learners that have missed some."""
 
-    def __init__(self, allocate: Callable[[int], Buffer], packer: Zstd | None, join: Join = b"".join) -> None:
+    def __init__(self, allocate: Callable[[int], Buffer], packer: Zstd | None, join: Join = bytes_of) -> None:
         self._join = join
         self._allocate = allocate
         self._packer = packer

@@ -57,11 +57,15 @@ class ServedVersions:
         in_use = [version for version in self._in_memory if version in versions]
         newest_in_use = set(in_use[-IN_MEMORY:])
         for version in self._in_memory.keys() - newest_in_use:
-            self._in_memory.pop(version).retire()
+            self.free(version)
         for version in self._on_disk.keys() - versions:
             del self._on_disk[version]
         if self.held is not None:
             self.held.keep(self._in_memory.keys())
+
+    def free(self, version: int) -> None:
+        """Remove a version from memory, which interrupts its downloads."""
+        self._in_memory.pop(version).retire()
 
     async def of(self, version: int) -> GlobalModel | None:
         """Return a version, or None if it is not stored. Raises what `read_back` raises."""

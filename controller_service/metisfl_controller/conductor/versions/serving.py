@@ -19,7 +19,7 @@ from metisfl_controller.conductor.versions.held_models import Held, HeldModels
 from metisfl_controller.conductor.versions.served_versions import ServedVersions
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import DiskFailedError, StoredVersion
-from metisfl_controller.transfers.chunks import Join
+from metisfl_controller.transfers.chunks import Join, bytes_of
 from metisfl_controller.transfers.downloads import GlobalModel
 
 _COMPARED_BYTES = 1 << 20
@@ -51,7 +51,7 @@ class Serving:
     committed: CommittedState
     on_request: bool = False
     in_process: bool = False
-    join: Join = b"".join
+    join: Join = bytes_of
     """Puts together the messages of the downloads that all learners get."""
     base: Buffer | None = field(default=None, init=False)
     """The version that updates are added to. None if learners upload whole models and the rule does not need it."""
@@ -103,6 +103,15 @@ class Serving:
         self.served.add(version.travelling)
         if self.served.held is not None and version.held is not None:
             self.served.held.add(version.held)
+
+    async def make_room(self) -> None:
+        """Free the newest version for the next one, if the memory holds only one. It is then served from its file."""
+        layout, latest, newest = self.committed.layout, self.committed.latest, self.served.newest
+        assert layout is not None
+        assert latest is not None
+        if newest is not None and latest.stored and self.committed.memory.holds_one_model(layout):
+            await newest.keep_checksums()
+            self.served.free(newest.version)
 
     def keep(self, versions: Set[int]) -> None:
         """Stop serving all versions except `versions`, which are still in use."""

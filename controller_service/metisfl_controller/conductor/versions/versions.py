@@ -19,6 +19,7 @@ from metisfl.wire.tensor_files import read_header
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.kept_by_rule import state_view
+from metisfl_controller.aggregation.memory import is_large
 from metisfl_controller.aggregation.rule import Rule, Staged
 from metisfl_controller.aggregation.rules.custom import Custom
 from metisfl_controller.clock import Clock
@@ -222,10 +223,8 @@ class Versions:
         if self.committed.weights.weighing.is_asynchronous:
             self._task_weights[str(fold.task)] = TaskWeight(fold.weight, fold.scale)
 
-        running_folds = []
         async with self._turn:
-            while next_fold := self._order.next():
-                running_folds.append(await self._queue(next_fold))
+            running_folds = [await self._queue(due) for due in self._order.due()]
         if self._order.holds(fold):
             self.uploads.of(fold.task).slot.set_use(Use.PARKED)
         # Usually there is one fold, for which `gather` would cost another turn of the event loop.
@@ -321,6 +320,8 @@ class Versions:
         layout = self.committed.layout
         rule = self._rule
 
+        previous = self.serving.served.newest
+        await self.serving.make_room()
         try:
             model = await self._finish()
         except ValueError as error:
@@ -331,6 +332,8 @@ class Versions:
         named_models = rule.take_named_models()
 
         def write_files() -> tuple[StoredVersion, StoredState | None]:
+            if is_large(layout):
+                store.make_room(keep)
             stored = store.write_model(
                 command.number, layout, model, self.committed.input_names, beside_named_models=bool(named_models)
             )
@@ -348,7 +351,7 @@ class Versions:
             return m.AggregationFailed(f"round {command.number}: {error}")
         # With instructions, learners may make progress in other models, or in what they keep themselves.
         if not may_hide_change and named_models is None:
-            await self._warn_if_unchanged(version.travelling)
+            await self._warn_if_unchanged(version.travelling, previous)
 
         if writing is None:
             await self.committed.save_code()
@@ -413,8 +416,7 @@ class Versions:
             record = replace(record, train_seconds=0.0, aggregate_seconds=0.0, commit_seconds=0.0)
         return record
 
-    async def _warn_if_unchanged(self, new: GlobalModel) -> None:
-        previous = self.serving.served.newest
+    async def _warn_if_unchanged(self, new: GlobalModel, previous: GlobalModel | None) -> None:
         if previous is not None and await new.has_weights_of(previous):
             self.committed.warnings.add(
                 WarningReason.MODEL_UNCHANGED,

@@ -26,6 +26,7 @@ from metisfl_controller.aggregation.memory import (
     default_budget,
     sums_bytes,
 )
+from metisfl_controller.aggregation.spare_memory import SpareMemory
 from metisfl_controller.cgroups import available_memory
 
 MIB = 1 << 20
@@ -263,3 +264,19 @@ def test_a_model_without_bytes_can_be_mapped(tmp_path: Path) -> None:
     buffer = mapped_zeros(tmp_path, 0)
     assert buffer.size == 0
     release(buffer, written=True)
+
+
+def test_spare_memory_is_handed_out_again_with_zeros_once_its_last_view_is_gone() -> None:
+    spare = SpareMemory()
+    view = spare.allocate(4096).view(np.float32)[8:]
+    view[:] = 7
+    address = view.ctypes.data - 32
+
+    other = spare.allocate(4096)
+    assert other.ctypes.data != address
+    assert (view == 7).all()
+
+    del view
+    again = spare.allocate(4096)
+    assert again.ctypes.data == address
+    assert not again.any()

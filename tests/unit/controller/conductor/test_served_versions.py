@@ -11,7 +11,8 @@ from metisfl.wire.limits import CHUNK_BYTES
 from metisfl.wire.sections import Sections
 from metisfl_controller.conductor.versions.served_versions import IN_MEMORY, ServedVersions
 from metisfl_controller.state.records import StateError
-from metisfl_controller.transfers.downloads import GlobalModel, RetiredError
+from metisfl_controller.transfers.chunks import RetiredError
+from metisfl_controller.transfers.downloads import GlobalModel
 
 
 class Model:
