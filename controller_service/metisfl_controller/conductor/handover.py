@@ -90,6 +90,8 @@ class Handover:
         """Return the STOP task, which tells a learner the run's outcome and which models it may download."""
         assert self.committed.outcome is not None
         task = stop_message(self.committed.outcome)
+        if self.committed.latest is not None:
+            task.model_version = self.committed.latest.version
         models = self.offered_to(learner)
         for announcement, version in zip((task.published, task.best), models, strict=False):
             file = version.published

@@ -29,6 +29,8 @@ class PendingWrites:
     defer: Callable[[Callable[[], None]], None]
     """Has the learner's thread call a function once its current call has returned."""
     is_writing: bool = False
+    last_round: int = 0
+    """The last committed round, once the federation has ended. No round up to it is repeated."""
     _states: dict[str, HeldState] = field(default_factory=dict, init=False)
 
     def add(self, name: str, state: HeldState) -> None:

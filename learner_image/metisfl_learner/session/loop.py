@@ -414,6 +414,7 @@ class Session:
             actions = runner.tracker.receive(task)
             for action in actions:
                 if isinstance(action, Stop):
+                    runner.note_end(task)
                     return _End(action.reason, task)
             runner.carry_out(actions)
 

@@ -240,6 +240,11 @@ class TaskRunner:
             self._log.warning("the metrics are not added to a total: %s", reply.failure)
         self._outbox.put(pb.LearnerMessage(sum=reply))
 
+    def note_end(self, stop: pb.Task) -> None:
+        """Tell the states in memory which round is the last."""
+        if (writes := self._prepared.context.pending_writes) is not None:
+            writes.last_round = stop.model_version
+
     def cancel_all(self) -> None:
         """Cancel the running task, an early training, and all uploads."""
         self._handlers.discard()

@@ -27,6 +27,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from metisfl.host.platforms import drop_cached
 from metisfl_learner.context.timeline import Moment
 from metisfl_learner.learner import LearnerContext, ParameterError
 from metisfl_learner.state.array_stores import Flat
@@ -205,7 +206,8 @@ class OptimizerStore[T]:
             unfinished.mkdir(parents=True)
             self._write(held.state, unfinished)
             unfinished.rename(folder)
-            self._remove_all_but([held.name, *self._needed])
+            is_committed = 0 < _round_of(held.name) <= self._writes.last_round
+            self._remove_all_but([held.name] if is_committed else [held.name, *self._needed])
         except Exception as error:  # noqa: BLE001 - frameworks have their own errors for a full disk
             shutil.rmtree(unfinished, ignore_errors=True)
             message = "the optimizer state could not be saved, so it is lost if the learner restarts"
@@ -221,6 +223,7 @@ class OptimizerStore[T]:
             for path in folder.iterdir():
                 with path.open("rb") as file:
                     os.fsync(file.fileno())
+                    drop_cached(file.fileno())
         self._write_seconds = time.monotonic() - began_at
 
     def _is_due(self, nbytes: int) -> bool:

@@ -261,7 +261,7 @@ class _TaskKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_TaskKind.Val
     TASK_KIND_DISCARD: _TaskKind.ValueType  # 6
     """Cancel or forget this task_id."""
     TASK_KIND_STOP: _TaskKind.ValueType  # 7
-    """The federation has ended."""
+    """The federation has ended. model_version is its newest version."""
     TASK_KIND_MASKING: _TaskKind.ValueType  # 8
     """The next step of secure aggregation for the TRAIN task of this task_id."""
     TASK_KIND_MERGE: _TaskKind.ValueType  # 9
@@ -285,7 +285,7 @@ TASK_KIND_RESEND: TaskKind.ValueType  # 5
 TASK_KIND_DISCARD: TaskKind.ValueType  # 6
 """Cancel or forget this task_id."""
 TASK_KIND_STOP: TaskKind.ValueType  # 7
-"""The federation has ended."""
+"""The federation has ended. model_version is its newest version."""
 TASK_KIND_MASKING: TaskKind.ValueType  # 8
 """The next step of secure aggregation for the TRAIN task of this task_id."""
 TASK_KIND_MERGE: TaskKind.ValueType  # 9

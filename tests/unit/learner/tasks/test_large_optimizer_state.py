@@ -97,6 +97,20 @@ def test_a_result_that_left_before_its_state_was_written_is_noticed_after_a_kill
     assert "after round 2 is not on disk, so the optimizer continues with one from round 1" in site.lost
 
 
+@pytest.mark.parametrize(("last_round", "kept"), [(2, [2]), (1, [1, 2])])
+def test_after_the_end_an_earlier_state_stays_only_if_its_next_round_is_not_committed(
+    start, tmp_path, last_round, kept
+):
+    site = start()
+    site.train(1)
+    site.writes.finish()
+    site = start()
+    site.train(2)
+    site.writes.last_round = last_round
+    site.writes.finish()
+    assert written_rounds(tmp_path) == kept
+
+
 def test_written_always_it_survives_any_kill_with_two_states_on_disk(start, expected, monkeypatch, tmp_path):
     on_disk = []
 
