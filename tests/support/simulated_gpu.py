@@ -10,8 +10,8 @@ which calls a function in a process that has it:
 
 Its tensors are ordinary tensors in the host's memory: DLPack changes their device without a copy. Like CUDA, it refuses
 `.numpy()`, tensors of two devices in one operation and generators of the CPU, and it has its own random numbers and
-autocast. It does not show branches on "cuda", streams, TF32, cuDNN or limits of memory. It uses private functions of
-PyTorch, so another version may need changes here.
+autocast. It has TF32 only within `with_tf32`. It does not show branches on "cuda", streams, cuDNN or limits of memory.
+It uses private functions of PyTorch, so another version may need changes here.
 """
 
 import ctypes
@@ -30,6 +30,7 @@ COUNTS = Counter()
 aten = torch.ops.aten
 _DLPACK_CPU, _DLPACK_EXTENSION = 1, 12
 _refused_dtypes = set()
+_tf32_switches = {}
 _CPU_KEY = torch._C.DispatchKeySet(torch._C.DispatchKey.CPU)
 _generator = torch.Generator()
 _pointer = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.py_object, ctypes.c_char_p)(
@@ -45,6 +46,27 @@ def without_float64():
         yield
     finally:
         _refused_dtypes.clear()
+
+
+@contextmanager
+def with_tf32():
+    """Like CUDA, the device then rounds the inputs of products and convolutions if PyTorch's switches allow it."""
+    backends = torch.backends
+    for name in ("mm", "bmm", "addmm"):
+        _tf32_switches[name] = lambda: backends.cuda.matmul.fp32_precision == "tf32"
+    for name in ("convolution", "convolution_backward"):
+        _tf32_switches[name] = lambda: backends.cudnn.enabled and backends.cudnn.conv.fp32_precision == "tf32"
+    try:
+        yield
+    finally:
+        _tf32_switches.clear()
+
+
+def _as_tf32(tensor):
+    """The nearest values with 10 bits of mantissa, instead of 23."""
+    if tensor.dtype != torch.float32:
+        return tensor
+    return ((tensor.view(torch.int32) + (1 << 12)) & -(1 << 13)).view(torch.float32)
 
 
 class _Backend:
@@ -89,6 +111,8 @@ def _run(op, *args, **kwargs):
     COUNTS["waits"] += op in (aten._local_scalar_dense.default, aten.nonzero.default, aten.equal.default)
     aliases = {id(each): _host(each) for each in tensors}
     args, kwargs = tree_map_only(torch.Tensor, lambda each: aliases[id(each)], (args, kwargs))
+    if (is_allowed := _tf32_switches.get(op.overloadpacket.__name__)) and is_allowed():
+        args = tree_map_only(torch.Tensor, _as_tf32, args)
     if kwargs.get("device") is not None:
         kwargs["device"] = "cpu"
     outs = [each.name for each in op._schema.arguments if each.is_out]

@@ -10,6 +10,8 @@ import torch
 from torch import Tensor
 from torch.linalg import vector_norm
 
+from metisfl_learner.adapters.torch.full_precision import is_exact
+
 _SMALLEST_DIVISOR = 1e-10
 """The lower bound of the divisor in clipping.
 
@@ -37,7 +39,17 @@ def add_clipped(sums: Sequence[Tensor], gradients: Sequence[Tensor], clip_norm: 
         divisors = _norms(rows).maximum(clip_norm / scales).clamp(min=_SMALLEST_DIVISOR)
 
     for total, parameter_rows in zip(sums, rows, strict=True):
-        total.add_(_like(total, 1 / divisors) @ parameter_rows)
+        total.add_(_weighted_sum(_like(total, 1 / divisors), parameter_rows))
+
+
+def _weighted_sum(factors: Tensor, rows: Tensor) -> Tensor:
+    """Return the sum of the rows times their factors, in the full precision of their dtype.
+
+    A product of matrices may round its inputs to TF32 or bfloat16, and a clipped gradient would then exceed its limit.
+    """
+    if rows.is_cpu and is_exact(torch.backends.mkldnn.matmul):
+        return factors @ rows  # This saves a copy of the rows, which takes long on the CPU.
+    return (factors[:, None] * rows).sum(dim=0)
 
 
 def _norms(rows: Sequence[Tensor]) -> Tensor:

@@ -15,6 +15,7 @@ import torch
 from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.batches import mapped
+from metisfl_learner.adapters.torch.full_precision import full_precision
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.losses import scores_of
 
@@ -160,7 +161,7 @@ class ExampleGradients:
         a batch of one. The model must be in training mode, and is left unchanged.
         """
         with _perturbed(self.parameters):
-            with _without_dropout(self.model):
+            with _comparable(self.model):
                 expected = [torch.cat(parts) for parts in zip(*map(self.of_one, singles), strict=True)]
             for losses in (_losses_with_vmap, _next_token_losses, _losses_row_by_row):
                 try:
@@ -173,7 +174,7 @@ class ExampleGradients:
     def _gives_expected(self, batch: Any, examples: int, losses: Losses, expected: Gradients) -> bool:
         """Return whether `of_batch` gives the expected gradients with `losses`, and keeps the examples apart."""
         with self.hooks():
-            with _without_dropout(self.model):
+            with _comparable(self.model):
                 actual = self.of_batch(batch, examples, losses)
             return self._agree(actual, expected) and self._keeps_apart(batch, examples, losses)
 
@@ -224,14 +225,18 @@ def _perturbed(parameters: Iterable[nn.Parameter]) -> Iterator[None]:
 
 
 @contextmanager
-def _without_dropout(model: nn.Module) -> Iterator[None]:
-    """Switch to evaluation mode temporarily, except in layers with trainable parameters: Opacus ignores those in that
-    mode."""
+def _comparable(model: nn.Module) -> Iterator[None]:
+    """Compute without dropout and TF32 during the block, so that two ways to get a gradient agree closely.
+
+    Layers switch to evaluation mode, except those with trainable parameters: Opacus ignores them in that mode. A frozen
+    recurrent layer then only has a backward pass because `full_precision` turns cuDNN off.
+    """
     before = [(module, module.training) for module in model.modules()]
     try:
         for module, training in before:
             module.training = training and any(p.requires_grad for p in module.parameters(recurse=False))
-        yield
+        with full_precision():
+            yield
     finally:
         for module, training in before:
             module.training = training
