@@ -6,7 +6,6 @@ that its gradient has anyway. That error is estimated from the difference betwee
 hardly changes the model, and it is not differential privacy.
 """
 
-import hashlib
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
@@ -16,6 +15,7 @@ import torch
 from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.batches import parts_of
+from metisfl_learner.adapters.torch.noise_seed import NoiseSeed
 from metisfl_learner.checks.example_sets.forms import batch_size
 
 _STEP_SIZE = 0.1
@@ -70,10 +70,11 @@ class NoisyGradient:
                 sums[parameter].add_(parameter.grad, alpha=self._batch_examples)
 
     @torch.no_grad()
-    def apply(self) -> None:
+    def apply(self, seed: NoiseSeed) -> None:
         """Move the parameters against the mean gradient, with its noise and their weight decay."""
         trained = [parameter for parameter in self._decays if any(parameter in sums for sums in self._sums)]
-        random = self._generator()
+        # PyTorch's generator would keep only 32 bits of the seed.
+        random = np.random.default_rng(seed.of([sums.values() for sums in self._sums]))
         for parameter in trained:
             first, second = (sums.get(parameter, torch.zeros_like(parameter)) for sums in self._sums)
             noise = torch.from_numpy(random.standard_normal(tuple(parameter.shape), np.float32)).to(parameter)
@@ -88,18 +89,6 @@ class NoisyGradient:
             return (first / in_first).square().mean().sqrt()
         difference = first / in_first - second / in_second
         return difference.square().mean().sqrt() * math.sqrt(in_first * in_second) / (in_first + in_second)
-
-    def _generator(self) -> np.random.Generator:
-        """Return a generator that is seeded with the halves' exact gradients.
-
-        These never leave the site, so the controller cannot know the noise even with fixed seeds, and a repeated run
-        gets the same noise. PyTorch's generator would keep only 32 bits of the seed.
-        """
-        digest = hashlib.sha256()
-        for sums in self._sums:
-            for total in sums.values():
-                digest.update(total.cpu().numpy().tobytes())
-        return np.random.default_rng(int.from_bytes(digest.digest()))
 
 
 def _decay_of(optimizer: Any, group: dict[str, Any]) -> float:

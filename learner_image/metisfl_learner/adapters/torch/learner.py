@@ -27,6 +27,7 @@ from metisfl_learner.adapters.torch.losses import BatchLoss, LossFunction, Torch
 from metisfl_learner.adapters.torch.means import Mean, Means, WeightedFloat, mean_of
 from metisfl_learner.adapters.torch.metrics import Collected, Metric, are_masks, mean_over_examples
 from metisfl_learner.adapters.torch.module_learner import ModuleLearner
+from metisfl_learner.adapters.torch.noise_seed import NoiseSeed
 from metisfl_learner.adapters.torch.optimizers import (
     GradientDescent,
     OptimizerFactory,
@@ -64,6 +65,7 @@ from metisfl_learner.checks.example_sets.forms import (
 )
 from metisfl_learner.checks.ignored_settings import check_setting
 from metisfl_learner.checks.training_checks import check_steps, log_unused_optimizer, note_widening
+from metisfl_learner.context.parameters import unobserved
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
@@ -342,10 +344,12 @@ class TorchLearner(ModuleLearner):
             steps = TorchSteps(gradient, parameters, terms=terms, scaler=None, max_grad_norm=self._max_grad_norm)
             if normalises_batches(self._model_structure.layers):
                 batches = without_single_examples(batches, task.usage)
+            settings = sorted(unobserved(self.context.parameters).items()), self._constants
+            seed = NoiseSeed(self._device, weights, settings)
             for batch in in_halves(batches, self._train.an_epoch(task)):
                 gradient.begin(batch)
-                steps.take(self._losses(batch))
-            gradient.apply()
+                steps.take(seed.observing(batch, self._losses(batch)))
+            gradient.apply(seed)
         return TrainingResult(result(), self.train_examples, batches=1, metrics=steps.means.result(), epochs=1)
 
     def evaluate(self, weights: Weights) -> Evaluation:
