@@ -23,6 +23,7 @@ from metisfl.wire.layout import Buffer, Layout
 from metisfl_cli.trial.extensions import first_instruction
 from metisfl_learner.context.devices import gpu_allocations, step_deviation
 from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.learner import PartitionPlace
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.local import local_context, local_steps, without_codec
@@ -100,6 +101,8 @@ class CpuComparison:
     """The distance between the trained models, as a fraction of the length of the CPU's step; None without a step."""
     metrics: float
     """The largest relative difference between metrics of the initial model."""
+    chance: float
+    """Like `step`, between two steps on the CPU with different random numbers. A device has its own, too."""
 
 
 def compare_with_cpu(
@@ -126,14 +129,24 @@ def compare_with_cpu(
             return None
         cpu_metrics = metrics_of(learner, federation.spec, initial)
         cpu_trained, _ = trained_on_one_batch(learner, federation.spec, initial)
+        # The partition seeds dropout, but not `TrainingTask.batches`. This instance is not used for anything else.
+        partition = learner.context.partition
+        object.__setattr__(learner.context, "partition", PartitionPlace(partition.index + 1, partition.count + 1))
+        reseeded, _ = trained_on_one_batch(learner, federation.spec, initial)
     if gpu_allocations() > allocations_before:  # A learner without an adapter does not report its device.
         return None
 
     step = None
     both_are_unchanged = np.array_equal(initial, cpu_trained) and np.array_equal(initial, trained)
     if not both_are_unchanged:
-        step = step_deviation(layout.views(initial), layout.views(cpu_trained), layout.views(trained))
-    return CpuComparison(step=step, metrics=_largest_relative_difference(metrics, cpu_metrics))
+        step = deviation(layout, initial, cpu_trained, trained)
+    chance = deviation(layout, initial, cpu_trained, reseeded)
+    return CpuComparison(step=step, metrics=_largest_relative_difference(metrics, cpu_metrics), chance=chance)
+
+
+def deviation(layout: Layout, initial: Buffer, expected: Buffer, found: Buffer) -> float:
+    """Return the distance between two trained models, as a fraction of the step from `initial` to `expected`."""
+    return step_deviation(layout.views(initial), layout.views(expected), layout.views(found))
 
 
 def _largest_relative_difference(metrics: Mapping[str, float], reference: Mapping[str, float]) -> float:

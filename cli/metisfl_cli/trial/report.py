@@ -29,6 +29,8 @@ _MAX_TENSORS = 12
 _MAX_LEARNERS = 5
 _ROUNDING_TOLERANCE = 0.05
 """The largest relative difference between a device and the CPU that counts as rounding. Larger ones get a warning."""
+_CHANCE_MARGIN = 2
+"""Random numbers may change a step by so many times as much as they did in the one trial on the CPU."""
 
 
 def results(
@@ -51,7 +53,7 @@ def results(
     if terms.differential_privacy is not None:
         yield _row("repeatable", "no: every training has new noise")
     else:
-        yield from _repeatability_lines(federation, terms, parameters, layout, initial, trained)
+        yield from _repeatability_lines(federation, terms, parameters, layout, initial, trained, placement)
     if not placement.on_cpu:
         yield from _cpu_comparison_lines(federation, terms, parameters, initial, placement)
 
@@ -63,6 +65,7 @@ def _repeatability_lines(
     layout: Layout,
     initial: Buffer,
     trained: Buffer,
+    placement: Placement,
 ) -> Iterator[str]:
     """Train a new instance on the same batch, and yield lines that say whether its result equals `trained`."""
     # A new instance, because a learner may keep state between tasks, or choose its data randomly when it starts.
@@ -72,6 +75,8 @@ def _repeatability_lines(
     difference = trial.largest_difference(layout, trained, trained_again)
     if difference is None:
         yield _row("repeatable", "yes, bit for bit")
+    elif not placement.on_cpu and trial.deviation(layout, initial, trained, trained_again) <= _ROUNDING_TOLERANCE:
+        yield _row("repeatable", f"yes, except for rounding on {placement.device}")
     else:
         name, value = difference
         yield _row(
@@ -100,13 +105,15 @@ def _cpu_comparison_lines(
         yield _row("", f"the metrics differ by up to {metrics}; no step was taken, so training is not compared")
     else:
         yield _row("", f"the step differs by {step} of its length, and the metrics by up to {metrics}")
+        if comparison.chance:
+            yield _row("", f"other random numbers, as for dropout, change the step by {_percent(comparison.chance)}")
 
     if comparison.metrics > _ROUNDING_TOLERANCE:
         yield f"warning: {placement.device} and the CPU give other metrics for the same weights"
-    if (comparison.step or 0) > _ROUNDING_TOLERANCE:
+    if (comparison.step or 0) > _ROUNDING_TOLERANCE + _CHANCE_MARGIN * comparison.chance:
         yield (
-            f"warning: {placement.device} and the CPU take different steps. Dropout and other random numbers on the "
-            "device cause that, and so can half precision; check again without them"
+            f"warning: {placement.device} and the CPU take different steps. Half precision can cause that; check again "
+            "without it"
         )
 
 

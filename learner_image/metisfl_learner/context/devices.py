@@ -111,12 +111,16 @@ def free_memory_of(error: BaseException) -> None:
 
 
 def step_deviation(start: Mapping[str, Any], expected: Mapping[str, Any], found: Mapping[str, Any]) -> float:
-    """Return the Euclidean distance from `expected` to `found`, divided by that from `expected` to `start`."""
+    """Return the distance from `expected` to `found`, divided by that from `expected` to `start`.
+
+    A distance is the sum of the absolute differences. Adam's first steps follow the gradient's signs, which rounding
+    flips for a few values near 0. In a Euclidean distance, one flip in 1,000 values would count as 6 %.
+    """
 
     def distance(other: Mapping[str, Any]) -> float:
         float_names = (name for name, array in expected.items() if is_float(array.dtype))
         differences = (expected[name].astype(np.float64) - other[name].astype(np.float64) for name in float_names)
-        return math.hypot(*(float(np.linalg.norm(difference)) for difference in differences))
+        return sum(float(np.abs(difference).sum()) for difference in differences)
 
     error = distance(found)
     step = distance(start)

@@ -3,6 +3,7 @@
 import itertools
 import re
 
+import numpy as np
 import pytest
 import torch
 from click.testing import CliRunner
@@ -36,6 +37,27 @@ class Frozen(Site):
         return TrainingResult(weights, self.train_examples)
 
 
+class Rounding(torch.nn.Linear):
+    """The device adds new errors to the gradient in each pass. They flip the signs of a few values near 0."""
+
+    def forward(self, x):
+        weight = 1 * self.weight
+        if weight.requires_grad and not x.is_cpu:
+            errors = torch.tensor(np.random.default_rng().normal(0, 0.01, weight.shape), dtype=torch.float32)
+            weight.register_hook(lambda gradient: gradient + gradient.std() * errors.to(x.device))
+        return torch.nn.functional.linear(x, weight, self.bias)
+
+
+class WithAdam(TorchLearner):
+    def __init__(self, context):
+        torch.manual_seed(0)
+        data = torch.randn(16, 64), torch.randint(0, 2, (16,))
+        dropout = torch.nn.Dropout(context.number("dropout", 0))
+        model = torch.nn.Sequential(Rounding(64, 128), torch.nn.Tanh(), dropout, Network(128, 2))
+        model[3].factor_on_device = context.number("factor", 1.0)
+        super().__init__(context, model, data, (-data[0], data[1]), optimizer=torch.optim.Adam)
+
+
 class Overflowing(TorchLearner):
     def __init__(self, context):
         data = torch.ones(4, 4), torch.full((4, 1), 100.0)
@@ -58,6 +80,19 @@ def test_a_device_that_agrees_with_the_cpu(second_device):
 def test_a_device_that_computes_something_else(second_device):
     output = second_device(check, "device=sim", "factor=3")
     assert "warning: sim and the CPU give other metrics" in output
+    assert "warning: sim and the CPU take different steps" in output
+
+
+@pytest.mark.parametrize("dropout", [0, 0.1, 0.5])
+def test_rounding_adam_and_dropout_get_no_warning(second_device, dropout):
+    output = second_device(check, "device=sim", f"dropout={dropout}", learner="WithAdam")
+    assert "repeatable  yes, except for rounding on sim" in output
+    assert ("other random numbers" in output) == bool(dropout)
+    assert "warning" not in output
+
+
+def test_dropout_does_not_hide_a_wrong_step(second_device):
+    output = second_device(check, "device=sim", "dropout=0.1", "factor=-1", learner="WithAdam")
     assert "warning: sim and the CPU take different steps" in output
 
 
