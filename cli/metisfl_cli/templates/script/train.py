@@ -24,9 +24,12 @@ site = script.context().partition.index
 train = spirals(2 * site, 512)
 test = spirals(2 * site + 1, 100)
 torch.manual_seed(0)  # A script has its own seed, as it has its own learning rate.
-network = model = build_network()
 rank = int(os.environ.get("RANK", 0))
 ranks = int(os.environ.get("WORLD_SIZE", 1))
+device = script.context().parameters.get("device") or ("cuda" if torch.cuda.is_available() else "cpu")
+if device == "cuda":  # The ranks on a machine take its GPUs in turn.
+    torch.cuda.set_device(int(os.environ.get("LOCAL_RANK", 0)) % torch.cuda.device_count())
+network = model = build_network().to(device)
 if ranks > 1:
     torch.distributed.init_process_group("gloo")
     model = nn.parallel.DistributedDataParallel(network)
@@ -37,7 +40,7 @@ optimizer = torch.optim.Adam(model.parameters(), lr=0.01)
 
 @torch.no_grad()
 def validate():
-    x, y = test.tensors
+    x, y = (tensor.to(device) for tensor in test.tensors)
     return {"accuracy": (network(x).argmax(dim=1) == y).float().mean()}
 
 
@@ -46,11 +49,11 @@ for epoch in script.rounds(model, examples=loader, test_examples=test, evaluate=
     sampler.set_epoch(epoch)
     for x, y in loader:
         optimizer.zero_grad()
-        nn.functional.cross_entropy(model(x), y).backward()
+        nn.functional.cross_entropy(model(x.to(device)), y.to(device)).backward()
         optimizer.step()
 
 if rank == 0:
     print(f"accuracy {validate()['accuracy']:.2f}")
-    torch.save(network.state_dict(), (script.context().state_dir or Path()) / "model.pt")
+    torch.save(network.cpu().state_dict(), (script.context().state_dir or Path()) / "model.pt")
 if ranks > 1:
     torch.distributed.destroy_process_group()

@@ -1,7 +1,10 @@
 """TorchLearner gives the CPU's weights, metrics and warnings on the strict device of tests/support/simulated_gpu.py."""
 
+import runpy
+import sys
 from contextlib import nullcontext
 from dataclasses import replace
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -10,8 +13,9 @@ from scipy import stats
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
+import metisfl_cli
 from metisfl.differential_privacy.randomness import DEVICE_BLOCK
-from metisfl_learner import TrainingTask
+from metisfl_learner import TrainingTask, script
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.private_training import PrivateTraining
 from tests.conformance.rounds import context
@@ -163,3 +167,19 @@ def test_noise_is_computed_on_a_device_that_has_float64(second_device, has_float
     assert stats.kstest(noise / 1.5, "norm").pvalue > 1e-9
     assert abs(np.corrcoef(noise[DEVICE_BLOCK:], noise[: noise.size - DEVICE_BLOCK])[0, 1]) < 0.03
     assert (sent >= 32) == has_float64
+
+
+def run_script_template(folder):
+    template = Path(metisfl_cli.__file__).parent / "templates" / "script"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(template)
+        patch.setattr(sys, "dont_write_bytecode", True)
+        patch.setattr(script, "context", lambda: script.ScriptContext(parameters={"device": "sim"}, state_dir=folder))
+        patch.setattr(script, "rounds", lambda *_, **__: range(1))
+        names = runpy.run_path(str(template / "train.py"))
+    return {state["exp_avg"].device.type for state in names["optimizer"].state.values()}
+
+
+def test_the_script_template_trains_on_the_device_and_saves_for_the_cpu(second_device, tmp_path):
+    assert second_device(run_script_template, tmp_path) == {"sim"}
+    assert all(tensor.is_cpu for tensor in torch.load(tmp_path / "model.pt").values())
