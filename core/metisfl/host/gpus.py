@@ -1,5 +1,6 @@
 """Finds NVIDIA's GPUs without importing a framework or initialising CUDA."""
 
+import os
 from collections.abc import Mapping
 from functools import cache
 from itertools import takewhile
@@ -22,7 +23,10 @@ def visible_gpus(environment: Mapping[str, str]) -> list[str]:
 
 @cache
 def _count_devices(root: Path) -> int:
-    """The number of NVIDIA's GPUs. It is cached, because a simulation asks for each task."""
+    """The number of NVIDIA's GPUs that this process may open. It is cached, because a simulation asks for each task."""
     # WSL has one device file for the GPUs of all makers, and this library if one is NVIDIA's.
     in_wsl = (root / "dev/dxg").exists() and (root / "usr/lib/wsl/lib/libcuda.so.1").exists()
-    return len(list(root.glob("dev/nvidia[0-9]*"))) or int(in_wsl)
+    # A container or a Slurm job may see the files of all GPUs, while its control group allows only some. CUDA numbers
+    # those from 0. `access` asks the control group too, and unlike `open`, it does not wake the GPU.
+    usable = [path for path in root.glob("dev/nvidia[0-9]*") if os.access(path, os.R_OK | os.W_OK)]
+    return len(usable) or int(in_wsl)

@@ -26,7 +26,11 @@ _GPU_SHARING = {"XLA_PYTHON_CLIENT_PREALLOCATE": "false", "TF_FORCE_GPU_ALLOW_GR
 """The variables that let processes share a GPU. Without them, the first process of JAX takes 75 % of its memory,
 and that of TensorFlow nearly all."""
 
-LIBRARY_DEFAULTS = NO_CALLS_HOME | _GPU_SHARING
+_NO_COMPILER = {"TORCH_DISABLE_NATIVE_JIT": "1"}
+"""On a GPU, PyTorch would compile Triton kernels for some ordinary operations, such as an outer product. That needs a C
+compiler, which a site may lack, and time at each start of a confined study, which has no lasting cache."""
+
+LIBRARY_DEFAULTS = NO_CALLS_HOME | _GPU_SHARING | _NO_COMPILER
 """The variables of a child process, unless its environment sets them: `LIBRARY_DEFAULTS | environment`."""
 
 

@@ -194,6 +194,7 @@ def confine(
         socket_paths = {name: sockets / str(number) for number, name in enumerate(handlers)}
         listeners = {name: stack.enter_context(_listener(path)) for name, path in socket_paths.items()}
 
+        system.create_cuda_devices()
         writable = [*system.devices(), *confinement.writable, *socket_paths.values(), state_dir]
         if confinement.code is not None:
             writable.append(confinement.code)

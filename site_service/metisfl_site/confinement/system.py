@@ -2,8 +2,10 @@
 
 import mimetypes
 import os
+import subprocess
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -18,7 +20,9 @@ _SETTINGS = (
 )
 """The readable files in /etc. Its other files can contain passwords."""
 
+_DEV = "/dev"
 _DEVICES = "null zero full nvidia* dri kfd dxg accel*"
+_MODPROBE_SECONDS = 60
 _PACKAGES = (
     "metisfl",
     "metisfl_analyses",
@@ -35,8 +39,7 @@ _VARIABLES = (
     "PATH LD_LIBRARY_PATH PYTHONPATH PYTHONHOME PYTHONUNBUFFERED PYTHONDONTWRITEBYTECODE PYTHONHASHSEED LANG TZ USER "
     "LOGNAME KERAS_BACKEND JAX_PLATFORMS XLA_FLAGS TORCH_HOME HF_HOME HF_HUB_CACHE "
     "PYTHONNOUSERSITE PYTHONUTF8 JAX_ENABLE_X64 JAX_DEFAULT_MATMUL_PRECISION CUBLAS_WORKSPACE_CONFIG "
-    "NVIDIA_TF32_OVERRIDE TF_DETERMINISTIC_OPS TF_ENABLE_ONEDNN_OPTS TF_USE_LEGACY_KERAS MKL_CBWR "
-    "TORCH_DISABLE_NATIVE_JIT"
+    "NVIDIA_TF32_OVERRIDE TF_DETERMINISTIC_OPS TF_ENABLE_ONEDNN_OPTS TF_USE_LEGACY_KERAS MKL_CBWR"
 )
 _GPU_MEMORY = (
     "PYTORCH_ALLOC_CONF PYTORCH_CUDA_ALLOC_CONF PYTORCH_HIP_ALLOC_CONF PYTORCH_NO_CUDA_MEMORY_CACHING "
@@ -63,11 +66,22 @@ def readable(environment: Mapping[str, str]) -> list[Path]:
 
 def devices() -> list[Path]:
     """Return the devices that a learner may use. They include those of GPUs, which has not been tested."""
-    return _matching_paths("/dev", _DEVICES)
+    return _matching_paths(_DEV, _DEVICES)
 
 
 def has_nvidia_gpu() -> bool:
-    return bool(_matching_paths("/dev", "nvidia*"))
+    return bool(_matching_paths(_DEV, "nvidia*"))
+
+
+def create_cuda_devices() -> None:
+    """Create /dev/nvidia-uvm, which is missing until CUDA is first used after a boot. Call this before `devices`.
+
+    CUDA would run the same setuid program, but cannot do so in a sandbox. If this fails, the learner finds no GPU.
+    """
+    if has_nvidia_gpu() and not _matching_paths(_DEV, "nvidia-uvm"):
+        command = ["nvidia-modprobe", "--unified-memory", "--create-nvidia-device-file=0"]
+        with suppress(OSError, subprocess.TimeoutExpired):
+            subprocess.run(command, capture_output=True, timeout=_MODPROBE_SECONDS, check=False)
 
 
 def variables(environment: Mapping[str, str]) -> dict[str, str]:

@@ -17,7 +17,7 @@ from click.testing import CliRunner
 from metisfl.sites.study_terms import Script
 from metisfl_cli.commands.join import _check_current_folder
 from metisfl_cli.main import main
-from metisfl_site.confinement import landlock
+from metisfl_site.confinement import landlock, system
 from metisfl_site.confinement.gaps import ConfinementError, Gap
 from metisfl_site.confinement.probe import probe
 from metisfl_site.confinement.sandbox import Sandbox
@@ -374,6 +374,32 @@ def test_hugging_face_reads_the_sites_models_and_writes_to_the_studys_home(tmp_p
 def test_libraries_stay_offline_unless_the_site_has_chosen_otherwise(tmp_path):
     variables = Inside(tmp_path, tmp_path, {}).variables({"USE_HUB_KERNELS": "1"})
     assert (variables["ORT_DISABLE_TELEMETRY"], variables["USE_HUB_KERNELS"]) == ("1", "1")
+
+
+def test_a_study_needs_no_compiler_for_ordinary_operations_on_a_gpu(tmp_path):
+    inside = Inside(tmp_path, tmp_path, {})
+    assert inside.variables({})["TORCH_DISABLE_NATIVE_JIT"] == "1"
+    assert inside.variables({"TORCH_DISABLE_NATIVE_JIT": "0"})["TORCH_DISABLE_NATIVE_JIT"] == "0"
+
+
+@pytest.mark.parametrize(
+    ("present", "has_program", "expected"),
+    [([], True, []), (["nvidia0"], True, ["nvidia-uvm", "nvidia0"]), (["nvidia0"], False, ["nvidia0"])],
+)
+def test_a_study_gets_the_device_that_cuda_creates_at_its_first_use(
+    tmp_path, monkeypatch, present, has_program, expected
+):
+    dev = tmp_path / "dev"
+    dev.mkdir()
+    for name in present:
+        (dev / name).touch()
+    if has_program:
+        (tmp_path / "nvidia-modprobe").write_text(f"#!/bin/sh\n: > '{dev}/nvidia-uvm'\n")
+        (tmp_path / "nvidia-modprobe").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(system, "_DEV", str(dev))
+    system.create_cuda_devices()
+    assert sorted(path.name for path in system.devices()) == expected
 
 
 def test_studies_share_a_gpu_unless_the_site_has_its_own_settings_for_its_memory(tmp_path):
