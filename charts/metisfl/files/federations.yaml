@@ -106,7 +106,7 @@ spec:
                     type: array
                     description: Libraries that are imported once for all learners on one machine, such as torch. The learners
                       are forked from that process, so these libraries do not see environment variables that your code sets.
-                      Pods, external sites, machines with a GPU and groups with their own env do not use it.
+                      Pods, external sites and groups with their own env do not use it.
                   files:
                     items:
                       maxLength: 200

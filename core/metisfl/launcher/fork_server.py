@@ -5,8 +5,9 @@ A request is one packet with a pickled `Request` and four descriptors: a socket 
 output, and the other end of that socket. The answers are the child's process id, and later its exit status.
 
 Forking is safe as long as a process has no threads and no gRPC channels, and has not run a parallel region of OpenMP.
-Forks share their hash seed, and the settings that libraries read when they are imported. A user's code could notice
-that, so `metisfl run` only forks it if the project sets `learner.preload`.
+A fork can use a GPU as long as that process has not initialised CUDA. Forks share their hash seed, and the settings
+that libraries read when they are imported. A user's code could notice that, so `metisfl run` only forks it if the
+project sets `learner.preload`.
 """
 
 import gc
@@ -30,6 +31,9 @@ from metisfl.launcher.forks import NUMBER, Request
 
 _REQUEST_BYTES = 1 << 20
 
+_ASK_WITHOUT_CUDA = "PYTORCH_NVML_BASED_CUDA_CHECK"
+"""With this variable, a library that calls `torch.cuda.is_available()` during its import does not initialise CUDA."""
+
 
 class _UserCodeGuard:
     """A finder for `sys.meta_path` that finds nothing, and exits before a module in one of the folders is imported."""
@@ -52,11 +56,13 @@ class _UserCodeGuard:
 def main() -> None:
     requests = socket.socket(fileno=os.dup(0))
     initial = dict(os.environ)
+    os.environ.setdefault(_ASK_WITHOUT_CUDA, "1")
     try:
         _preload(*json.loads(sys.argv[1]))
     except BaseException as error:  # noqa: BLE001 - a child that is started separately meets it again, and reports it
         print(f"\n{error}", flush=True)
         os._exit(1)  # A normal exit would wait for threads.
+    os.environ.pop(_ASK_WITHOUT_CUDA, None)
     set_by_imports = dict(os.environ.items() - initial.items())
 
     with requests:
@@ -96,6 +102,9 @@ def _preload(modules: Sequence[str], user_folders: Sequence[str]) -> None:
     # Collections in the forks ignore these objects, so most of their memory stays shared.
     gc.freeze()
     gc.enable()
+    # CUDA keeps this device open from its initialisation on. Under WSL, only the thread that it starts shows it.
+    if any(path.resolve().name == "nvidia-uvm" for path in Path("/proc/self/fd").iterdir()):
+        raise SystemExit("a library initialises CUDA when it is imported")
     if len(list(Path("/proc/self/task").iterdir())) > 1:
         raise SystemExit("a library starts a thread when it is imported")
 

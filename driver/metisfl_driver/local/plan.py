@@ -194,7 +194,7 @@ def learner_launches(
         group_environment = learners_environment(federation, group_host)
         group_environment[LearnerVariable.CONTROLLER] = from_this_machine(endpoints.grpc)
         # The fork server has imported its libraries without the group's variables.
-        forkable = bool(preloaded_modules(federation, host)) and not variables
+        forkable = bool(preloaded_modules(federation)) and not variables
         device = {**federation.spec.learner.parameters, **group.parameters}.get("device", "")
         chooses_gpu = ":" in device or VISIBLE_GPUS in variables  # A device such as cuda:1 names one GPU.
 
@@ -226,7 +226,7 @@ def learner_launches(
     return launches
 
 
-def preloaded_modules(federation: Federation, host: HostSettings) -> list[str]:
+def preloaded_modules(federation: Federation) -> list[str]:
     """Return the modules to import before the learners are forked. Without any, each learner is a new interpreter."""
     spec = federation.spec
     module = spec.learner.entrypoint.partition(":")[0]
@@ -234,8 +234,7 @@ def preloaded_modules(federation: Federation, host: HostSettings) -> list[str]:
     # Built-in learners import no code of the user. A script runs in a process of its own.
     if module.startswith("metisfl_learner.") and not has_custom_analysis:
         libraries = [module]
-    # A library may initialise CUDA when it is imported, and a fork cannot use the GPU after that.
-    elif spec.learner.preload and not host.gpus:
+    elif spec.learner.preload:
         libraries = spec.learner.preload
     else:
         return []

@@ -124,7 +124,7 @@ def _preload(launcher: Launcher, federation: Federation, host: HostSettings, dis
         if federation.spec.learner.preload:
             display.note(f"learner.preload is not used, so each learner imports its libraries: {reason}")
 
-    modules = preloaded_modules(federation, host)
+    modules = preloaded_modules(federation)
     if modules and any(group.pods for group in federation.spec.learner_groups):
         launcher.preload(modules, learners_environment(federation, host), host.import_paths, note_failure)
 

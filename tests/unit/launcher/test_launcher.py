@@ -99,6 +99,14 @@ def test_each_fork_has_its_own_random_numbers(launcher, environment, library, dr
     assert printed("a") != printed("b")
 
 
+def test_only_the_imports_ask_for_a_gpu_without_cuda(launcher, environment):
+    asked = "os.getenv('PYTORCH_NVML_BASED_CUDA_CHECK')"
+    Path("libraries", "library.py").write_text(f"import os\nseen = {asked}")
+    launcher.preload(["library"], environment, [])
+    start(launcher, environment, f"import library, os\nprint(library.seen, {asked})").wait(HANG_SECONDS)
+    assert printed() == "1 None\n"
+
+
 def test_learners_that_read_tables_are_forked_with_pandas(launcher, environment):
     launcher.preload(["metisfl_learner.__main__", *TABLE_MODULES], environment, [])
     start(launcher, environment, "import sys\nprint({'pandas', 'pyarrow'} <= sys.modules.keys())").wait(HANG_SECONDS)
@@ -109,6 +117,7 @@ def test_learners_that_read_tables_are_forked_with_pandas(launcher, environment)
     ("library", "reason"),
     [
         ("import threading, time\nthreading.Thread(target=time.sleep, args=[1000]).start()", "starts a thread"),
+        ("device = open('nvidia-uvm', 'w')", "initialises CUDA"),
         ("import absent", "No module named 'absent'"),
         ("try:\n    import own\nexcept ImportError:\n    pass", "own is a module of the project"),
     ],

@@ -104,8 +104,9 @@ def test_seeds_are_fixed_unless_a_site_decides() -> None:
     assert [launch.environment["METISFL_FIXED_SEEDS"] for launch in launches] == ["true", "false"]
 
 
-def launches_of(entrypoint="mine:Site", gpus=(), **group):
-    spec = {"learner": {"entrypoint": entrypoint}, "learnerGroups": [{"name": "a", "replicas": 3, **group}]}
+def launches_of(entrypoint="mine:Site", gpus=(), preload=None, **group):
+    learner = {"entrypoint": entrypoint, "preload": preload}
+    spec = {"learner": learner, "learnerGroups": [{"name": "a", "replicas": 3, **group}]}
     machine = HostSettings({"TOKEN": "mine"}, 8, [Path("/code")], gpus=gpus)
     return learner_launches(parse_federation(yaml.safe_load(YAML) | {"spec": spec}), FOLDER, machine, ENDPOINTS)
 
@@ -115,6 +116,10 @@ def test_built_in_learners_without_variables_of_their_own_are_forked() -> None:
     assert launches_of(built_in)[0].forkable
     assert not launches_of(built_in, env=[{"name": "A"}])[0].forkable
     assert not launches_of()[0].forkable
+
+
+def test_libraries_are_preloaded_on_a_machine_with_gpus() -> None:
+    assert all(launch.forkable for launch in launches_of(gpus=["0", "1"], preload=["torch"]))
 
 
 def test_learners_get_the_variables_of_their_group() -> None:
