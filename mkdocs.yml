@@ -48,6 +48,7 @@ nav:
       - Images and scans: learners/images.md
       - Keras, JAX, scikit-learn and Flower: learners/frameworks.md
       - Training scripts: learners/scripts.md
+      - Large models: learners/large-models.md
       - GPUs: learners/gpus.md
       - Predicting and exporting: learners/prediction.md
   - Tables:

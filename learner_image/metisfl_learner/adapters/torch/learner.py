@@ -148,8 +148,8 @@ class TorchLearner(ModuleLearner):
     - torch.compile and DataParallel add the prefixes `_orig_mod.` and `module.` to the names of a model's tensors. The
       learner saves the tensors without these prefixes, unless your subclass overrides `train` or `evaluate`.
 
-    Compared with a plain PyTorch training loop, the learner needs memory for two additional copies of the model. If you
-    override `train`, it needs three additional copies.
+    Compared with a plain PyTorch training loop, the learner needs memory for one additional copy of the model, or two
+    with a codec, masks or privacy. If you override `train`, it needs three additional copies.
 
     Each tensor of the global model is named after its key in `model.state_dict()`. With `send="trainable"`, a buffer
     that contains integers of 2^40 or more is treated as a constant and is not averaged, because averaging would round
