@@ -120,6 +120,7 @@ def assemble_conductor(
         stop=handover.stop,
         no_aggregators=why_no_aggregators(spec),
         steps_refusal=lambda learner, remedy: steps_check.refusal(learner, remedy),
+        fine_tuning_refusal=lambda learner: steps_check.fine_tuning_refusal(learner),
     )
 
     training, create_summation = training_and_summation(spec, connections, background, privacy)
@@ -134,7 +135,7 @@ def assemble_conductor(
         work=lambda version: committed.weights.work(version),
         progress=connections.progress,
     )
-    steps_check: StepsCheck = StepsCheck(machine, committed, events.put, background, monitor.warn)
+    steps_check: StepsCheck = StepsCheck(machine, committed, events.put, monitor.warn)
     long_work = LongWork(machine, connections, metrics)
 
     def falling_rate(parameters: int) -> float:
@@ -304,7 +305,7 @@ def _create_rule(
         directory=committed.store.directory,
         warn=monitor.warn_of_rule,
         named_models=partial(named_model_files, committed.store),
-        step_rate=(lambda: machine.step_rate) if spec.training.gradient_steps else None,
+        step_rate=(lambda: machine.stages.step_rate) if spec.training.gradient_steps else None,
         rate_factor=falling_rate if aggregation.server_optimizer.schedule is RateSchedule.FALLING else None,
     )
     rule = summation.rule_of(context)

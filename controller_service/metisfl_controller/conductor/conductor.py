@@ -230,6 +230,8 @@ class Conductor:
                 self.background.start(self._adopt_given(self.registry.learners[learner]))
             case m.PlanAdopted():
                 self._put_latest_spec_into_effect()
+            case m.RecordStage(stage):
+                self.background.start(self.committed.in_store(lambda: self.committed.store.record_stage(stage)))
             case m.TakeModel() | m.RequestEnded():
                 self.requests.execute(command)
             case m.FindEarlierResults():
@@ -385,7 +387,7 @@ class Conductor:
         self.background.start(self.committed.find_best())
         self.connections.require_capabilities(required_capabilities(spec))
         self.connections.renew_outdated()
-        if self.machine.gradient_steps and not planned_steps(earlier_spec):
+        if self.machine.stages.steps and not planned_steps(earlier_spec):
             self.connections.renew_all("learners must now be able to take gradient steps")
         if (note := exclusion_note(spec)) and not exclusion_note(earlier_spec):
             self.log.info("%s", note)

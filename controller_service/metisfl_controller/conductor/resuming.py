@@ -5,7 +5,6 @@ from metisfl_controller.conductor.summation.masked import stored_progress
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
-from metisfl_controller.state.method import Method
 
 
 async def load(committed: CommittedState, protocol: ProtocolSpec) -> Resumed:
@@ -21,7 +20,7 @@ async def load(committed: CommittedState, protocol: ProtocolSpec) -> Resumed:
         learners=committed.learners,
         summation=None if snapshot.outcome else await stored_progress(committed),
         counted=await _counted_tasks(committed, protocol, version),
-        trains_locally=committed.store.method is Method.LOCAL,
+        stage=committed.store.stage,
     )
 
 

@@ -17,22 +17,20 @@ that needs the learners again before its commit, as with masks, adds the phase `
 evaluators, `validation` decides instead.
 
 This module has the phases and their transitions. `start`, `training` and `evaluation` implement the phases, so that a
-protocol adds no branches here. `sources` decides when a round is due.
+protocol adds no branches here. `sources` decides when a round is due, and `Stages` how the learners train in it.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 
 from metisfl.api.reasons import RunReason
 from metisfl.extensions.loading import ExtensionError
-from metisfl.spec.gradient_steps import scheduled_rate
-from metisfl.spec.training import GradientStepsSpec
-from metisfl.text import listed
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
 from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.bookkeeping.selector import Selector
 from metisfl_controller.rounds.bookkeeping.sites import Sites
+from metisfl_controller.rounds.bookkeeping.stages import Stages
 from metisfl_controller.rounds.bookkeeping.termination import Termination
 from metisfl_controller.rounds.evaluation.all_learners import AllLearnersEvaluation
 from metisfl_controller.rounds.evaluation.earlier import EarlierEvaluation
@@ -104,6 +102,7 @@ class Machine:
         self._gathering = Gathering(self._learners, plan)
         self._initial = InitialModelRequest(self._learners)
         self._training = training_of(training, plan, self._learners, self._commands.append, resumed)
+        self.stages = Stages(plan, resumed.stage, self._commands.append)
         self.termination = Termination(plan, resumed.observed, work)
         self._judging = EvaluationJudge(self.termination, self._commands.append)
         self._total = TotalWait(self._commands.append)
@@ -124,9 +123,7 @@ class Machine:
         self.paused = False
         """A user has paused the run, so no round begins."""
         self._stopped = False
-        self._trains_locally = resumed.trains_locally
         self._summing = m.Summing()
-        self._declines_fine_tuning: dict[str, bool] = {}
         self._budget_spent: Conclusion | None = None
         self._steps = {
             Phase.GATHERING: self._gather,
@@ -136,6 +133,8 @@ class Machine:
             Phase.CLOSING: self._watch_closing,
             Phase.EVALUATING: self._watch_final_evaluation,
         }
+        if resumed.version is not None:
+            self.stages.resume(resumed.version, has_open_sum=resumed.summation is not None)
         if resumed.summation is not None:
             self._apply(resumed.summation)
 
@@ -154,22 +153,6 @@ class Machine:
         """The number of the latest round that has begun."""
         is_open = self.phase in (Phase.TRAINING, Phase.CLOSING, Phase.COMMITTING)
         return (self.version or 0) + is_open
-
-    @property
-    def gradient_steps(self) -> GradientStepsSpec | None:
-        """The steps that the run takes; None if all of its rounds train locally."""
-        return None if self._trains_locally else self.plan.gradient_steps
-
-    @property
-    def step_rate(self) -> float | None:
-        """The learning rate of the gradient step that creates the next version; None if that round trains locally.
-
-        It stays the same until the round is committed, because a plan only changes between rounds.
-        """
-        steps = self.gradient_steps
-        if steps is None or self.version is None or self.version < steps.local_rounds or steps.are_over(self.version):
-            return None
-        return scheduled_rate(steps, self.version + 1, self.plan.max_rounds)
 
     @property
     def why_idle(self) -> str:
@@ -233,6 +216,7 @@ class Machine:
         self._learners.selector.observe(event)
         self._learners.sites.observe(event)
         if self.phase is not Phase.ENDED:
+            self.stages.observe(event)
             self.evaluators.handle(event)
             self._earlier.handle(event)
             self._by_all.handle(event)
@@ -264,7 +248,6 @@ class Machine:
         match event:
             case m.LearnerReady(learner):
                 self._learners.appeared(event)
-                self._declines_fine_tuning[learner] = event.declines_fine_tuning
                 if not self._give_task(learner):
                     self._commands.append(m.Wait(learner, self._why_wait()))
             case m.LearnerLost(learner):
@@ -325,8 +308,6 @@ class Machine:
                 # Also during a round, which would otherwise wait for learners that were removed by scaling down.
                 self._training.update_members(plan.may_return, self._now)
                 self._relax(plan)
-            case m.LocalTrainingKept():
-                self._trains_locally = True
             case m.Paused(paused):
                 self.paused = paused
             case m.Stopped():
@@ -406,6 +387,7 @@ class Machine:
         self.plan = plan
         self._next_plan = None
         self._gathering.plan = plan
+        self.stages.plan = plan
         self._learners.selector.policy = plan.selection
         self._learners.accept = plan.accept
         self.termination.adopt(plan)
@@ -466,7 +448,7 @@ class Machine:
     def _begin_round(self, version: int) -> None:
         """Begin the round that is due, unless the run ends, is paused or has too few learners."""
         ending = self.termination.by_rounds(version) or self._ending or self._by_budget(version)
-        ending = ending or self._by_fine_tuning(version)
+        ending = ending or self.stages.conclusion(version)
         if ending is not None:
             self._evaluate_last(ending)
             return
@@ -490,6 +472,7 @@ class Machine:
         if self.started_at is None:
             self.started_at = self._now
         self.phase = Phase.TRAINING
+        self.stages.begin(version + 1)
         self._training.adopt(self._source.plan(self.plan, self._now))
         self._training.begin(version, self._early_reports, self._now)
 
@@ -513,15 +496,6 @@ class Machine:
             return None
         message = f"round {version + 1} would exceed the privacy budget"
         return Conclusion(RunReason.PRIVACY_BUDGET_SPENT, message, complete=version > 0)
-
-    def _by_fine_tuning(self, version: int) -> Conclusion | None:
-        """Return why the run ends if only fine-tuning is left, and a site does not allow it, or else None."""
-        steps = self.gradient_steps
-        if not (steps and steps.are_over(version) and any(self._declines_fine_tuning.values())):
-            return None
-        sites = listed(sorted(name for name, declines in self._declines_fine_tuning.items() if declines))
-        message = f"the head is trained, and the encoder stays frozen, because table.fineTuning is not set at {sites}"
-        return Conclusion(RunReason.FINE_TUNING_DECLINED, message)
 
     def _watch_round(self) -> None:
         """Take the next step of the open round, unless the metrics of its base version or a limit end the run."""

@@ -11,6 +11,7 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
 from metisfl_controller.rounds.values.panels import Panel
+from metisfl_controller.rounds.values.stage import Stage
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport as TrainingReport
 from metisfl_controller.rounds.values.votes import Lead
@@ -377,6 +378,13 @@ class RequestEnded:
 
 
 @dataclass(frozen=True)
+class RecordStage:
+    """Store the stage that the run has entered."""
+
+    stage: Stage
+
+
+@dataclass(frozen=True)
 class BeginRound:
     """Reset the aggregation rule."""
 
@@ -501,6 +509,7 @@ Command = (
     | AdoptGivenModel
     | TakeModel
     | RequestEnded
+    | RecordStage
     | BeginRound
     | Fold
     | Drop

@@ -8,6 +8,7 @@ from metisfl_controller.rounds.bookkeeping.selector import History
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.messages import SummationEvent
 from metisfl_controller.rounds.requests import Request
+from metisfl_controller.rounds.values.stage import Stage
 from metisfl_controller.rounds.values.tasks import TaskId
 
 
@@ -56,8 +57,8 @@ class Resumed:
     counted: frozenset[TaskId] = frozenset()
     """Tasks whose results are in versions that tasks of protocol Asynchronous may still refer to."""
 
-    trains_locally: bool = False
-    """Whether the run's stored method is local training, although its plan has gradient steps."""
+    stage: Stage = Stage.LOCAL_TRAINING
+    """The stage of the latest round that had begun."""
 
     @property
     def phase(self) -> Phase:

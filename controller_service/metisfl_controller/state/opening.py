@@ -18,10 +18,10 @@ from metisfl.spec import Federation
 from metisfl.spec.initial_model import InitialModelSource
 from metisfl.spec.protocol import ProtocolType
 from metisfl.wire.model_files import is_of_mock_run
+from metisfl_controller.rounds.values.stage import Stage
 from metisfl_controller.state.database import connect, create_missing_tables, transaction
 from metisfl_controller.state.inspection import RESTORE, check_file, check_history, is_damage
 from metisfl_controller.state.masked_sums import MaskedSums
-from metisfl_controller.state.method import Method, read_method, write_method
 from metisfl_controller.state.models import remove_unfinished
 from metisfl_controller.state.named_models import NamedModels
 from metisfl_controller.state.privacy import PrivacyTable, SharedCost, Spent
@@ -29,6 +29,7 @@ from metisfl_controller.state.records import StateError
 from metisfl_controller.state.requests import forget_request
 from metisfl_controller.state.rule_states import RuleStates
 from metisfl_controller.state.sources import record_source
+from metisfl_controller.state.stage import read_stage, write_stage
 
 _VERSION_COLUMNS = {
     "tasks": "version",
@@ -84,7 +85,7 @@ class OpenedState:
     shared_cost: SharedCost
     changed_fields: Sequence[str] = ()
     has_earlier_defaults: bool = False
-    method: Method = Method.AS_SPECIFIED
+    stage: Stage = Stage.LOCAL_TRAINING
     fixed_values: fixed_fields.FixedValues = field(default_factory=dict)
     earlier_uids: Sequence[str] = ()
 
@@ -211,8 +212,8 @@ def _record_fixed_fields(state: OpenedState, federation: Federation, *, adopted:
         values = {**values, **earlier_defaults.CURRENT_DEFAULTS}
     fixed_fields.write_fixed_values(database, values)
     if federation.spec.training.gradient_steps:
-        state.method = read_method(database, stored)
-        write_method(database, state.method)
+        state.stage = read_stage(database, stored)
+        write_stage(database, state.stage)
 
 
 def _adopt(state: OpenedState, start: Start) -> None:

@@ -31,6 +31,7 @@ from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.training.masked.messages import MaskedSum
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, totals
 from metisfl_controller.rounds.values.panels import Panel
+from metisfl_controller.rounds.values.stage import Stage
 from metisfl_controller.rounds.values.votes import Vote
 from metisfl_controller.state.analyses import AnalysisTables
 from metisfl_controller.state.code_copies import CodeCopies
@@ -42,7 +43,6 @@ from metisfl_controller.state.history_writing import delete_metrics, insert_metr
 from metisfl_controller.state.inspection import RESTORE
 from metisfl_controller.state.learner_code import LearnerCode, write_learner_code
 from metisfl_controller.state.members import Member, keep_first_groups, write_members
-from metisfl_controller.state.method import Method, write_method
 from metisfl_controller.state.metric_details import MetricDetails, write_details
 from metisfl_controller.state.models import Allocate, read_model, write_tensors
 from metisfl_controller.state.opening import Start, open_state
@@ -59,6 +59,7 @@ from metisfl_controller.state.records import (
 )
 from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.state.splits import SplitTable
+from metisfl_controller.state.stage import write_stage
 from metisfl_controller.state.statistics import StatisticsTables
 from metisfl_controller.state.validations import ValidationParts, write_parts, write_validation
 from metisfl_controller.state.version_table import VersionTable
@@ -129,7 +130,7 @@ class Store:
         """The run's fixed fields, as they are stored."""
         self.has_earlier_defaults = opened.has_earlier_defaults
         """Whether the run keeps the defaults of an earlier release: see `metisfl.federation.earlier_defaults`."""
-        self.method = opened.method
+        self.stage = opened.stage
         """Whether the run takes the gradient steps of its spec."""
         self.earlier_uids = list(opened.earlier_uids)
         """The federations whose state this one has adopted, newest first."""
@@ -437,9 +438,9 @@ class Store:
         with transaction(self._database):
             return keep_first_groups(self._database, names)
 
-    def keep_local_training(self) -> None:
+    def record_stage(self, stage: Stage) -> None:
         with transaction(self._database):
-            write_method(self._database, Method.LOCAL)
+            write_stage(self._database, stage)
 
     def record_data_sizes(self, sizes: Mapping[str, ReportedSize]) -> None:
         with transaction(self._database):

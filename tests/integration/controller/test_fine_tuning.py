@@ -1,6 +1,8 @@
 """Steps train the head of an encoder, and later rounds fine-tune it if all sites allow that."""
 
 import asyncio
+import threading
+from contextlib import AsyncExitStack
 
 import numpy as np
 import pytest
@@ -8,6 +10,7 @@ import torch
 from safetensors.numpy import load
 from torch import nn
 
+from metisfl_learner import TaskCancelled
 from metisfl_learner.adapters.torch import PretrainedLearner, TorchLearner
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
@@ -17,6 +20,7 @@ from tests.support.heads import OnlyHead
 from tests.support.in_process import controller, federation, learn
 from tests.support.kernels import compile_once
 from tests.support.tickets import TOPICS, tickets
+from tests.support.waiting import HANG_SECONDS
 
 compile_once()
 
@@ -91,6 +95,51 @@ async def test_with_a_site_that_allows_no_fine_tuning_the_study_completes_with_i
     assert status["message"].count("site-") == 1
     np.testing.assert_array_equal(tensors["words"], ENCODER)
     assert tensors["head.weight"].any()
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["one controller", "restart"])
+async def test_such_a_site_that_joins_during_the_fine_tuning_is_refused_and_the_others_go_on(restarts, tmp_path):
+    groups = [{"name": "site", "external": True, "maxLearners": 2}]
+    privacy = {"secureAggregation": {"type": "None"}}
+    document = federation(1, 6, table=TABLE, training=STEPS, learnerGroups=groups, privacy=privacy)
+    reached, released = threading.Event(), threading.Event()
+
+    class Held(site(PretrainedLearner)):
+        """Waits in the first round of fine-tuning, while the newest version is still that of the last step."""
+
+        def evaluate_before_training(self, weights, task):
+            if task.round == 5 and not released.is_set():
+                reached.set()
+                released.wait(HANG_SECONDS)
+                if restarts:
+                    raise TaskCancelled
+            return super().evaluate_before_training(weights, task)
+
+    async def is_refused(addresses):
+        with pytest.raises(FatalError, match=r"site-1 .* has begun to fine-tune .* table\.fineTuning: true"):
+            await learn(addresses["grpc"], 1, site(PretrainedLearner), tmp_path, gate=external())
+
+    async with AsyncExitStack() as running:
+        addresses = await running.enter_async_context(controller(tmp_path, document))
+        early = asyncio.create_task(learn(addresses["grpc"], 0, Held, tmp_path))
+        assert await asyncio.to_thread(reached.wait, HANG_SECONDS)
+        if restarts:
+            early.cancel()
+            released.set()
+            await asyncio.wait([early])
+            await running.aclose()
+            addresses = await running.enter_async_context(controller(tmp_path, document))
+            await is_refused(addresses)
+            await learn(addresses["grpc"], 0, Held, tmp_path)
+        else:
+            await is_refused(addresses)
+            released.set()
+            await early
+        status = (await get(addresses, "federation")).json()
+        tensors = load((await get(addresses, "models/latest")).content)
+    assert (status["reason"], status["committedRounds"]) == ("MaxRoundsReached", 6)
+    assert [each["state"] for each in status["learners"] if each["id"] == "site-1"] == ["Refused"]
+    assert not np.array_equal(tensors["words"], ENCODER)
 
 
 @pytest.mark.parametrize(

@@ -188,7 +188,7 @@ async def begun_under_0_10(folder, warning=""):
         await asyncio.gather(*sites)
     with closing(sqlite3.connect(folder / "state" / "history.sqlite")) as history, history:
         history.execute("UPDATE federation SET state = '', completed_at = NULL, published_version = NULL")
-        history.execute("DELETE FROM fixed_fields WHERE path = 'training.method'")
+        history.execute("DELETE FROM fixed_fields WHERE path IN ('training.method', 'training.stage')")
         if warning:
             history.execute(
                 "INSERT INTO warnings (reason, learner, message, rounds, last_round) VALUES (?, '', ?, 1, 3)",

@@ -39,7 +39,8 @@ class Script:
     batches", "a-0 evaluates 3", "a-0 resends 3", "a-0 discards 3", "a-0 waits", "adopt a-0", "begin 4", "fold a-0 x10",
     "fold a-0 x10 · 0.6" (scaled),
     "commit 4 of a-0 a-1, lost b-0", "metrics 3 accuracy=0.5/20", "evaluators say 3 accuracy=0.5/20", "e-0 missed 1-3",
-    "take 5" (a given model), "request done", "request failed: why", "new plan" and "Complete: Reason at 4".
+    "take 5" (a given model), "request done", "request failed: why", "new plan", "stage FineTuning" and
+    "Complete: Reason at 4".
     """
 
     training: type[RoundTraining] = RoundTraining
@@ -161,6 +162,8 @@ class Script:
                 return f"take {request.base_version}"
             case m.RequestEnded(_, failure):
                 return f"request failed: {failure}" if failure else "request done"
+            case m.RecordStage(stage):
+                return f"stage {stage}"
             case m.BeginRound(number):
                 return f"begin {number}"
             case m.Fold(task, weight, _, scale):

@@ -112,6 +112,8 @@ class Connections:
     """Why learners cannot be aggregators."""
     steps_refusal: Callable[[str, str], str | None] = lambda learner, remedy: None
     """Returns why a learner that cannot take gradient steps is refused, if it is: see `StepsCheck`."""
+    fine_tuning_refusal: Callable[[str], str | None] = lambda learner: None
+    """Returns why a learner that declines fine-tuning is refused, if it is."""
     hides_activity: bool = False
     """Learners that train are shown as idle, because who takes part in a round is secret."""
     declared: tuple[Layout, UnsentTensors] | None = None
@@ -181,7 +183,7 @@ class Connections:
         outbox: asyncio.Queue[pb.Task | Exception] | None = None,
     ) -> TaskStream:
         """Open the task stream of a learner that is ready. Raises StreamRefusedError if its model does not match the
-        federation's or is too large for this controller, or if it cannot take the run's gradient steps."""
+        federation's or is too large for this controller, or if it cannot train as the run's stages require."""
         learner.layout = layout
         learner.unsent = unsent
         learner.input_names = names
@@ -189,6 +191,8 @@ class Connections:
         message = self._mismatch(learner) or self.committed.memory.shortage(layout)
         if not (message or learner.evaluator or ready.takes_gradient_steps):
             message = self.steps_refusal(learner.id, _STEPS_REMEDY)
+        if not message and ready.declines_fine_tuning:
+            message = self.fine_tuning_refusal(learner.id)
         if message:
             learner.departure = LearnerState.REFUSED
             self._mark_lost(learner, message)

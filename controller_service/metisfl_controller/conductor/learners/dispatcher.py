@@ -39,7 +39,7 @@ class Dispatcher:
         message.uncommitted.extend(self.validator.uncommitted(task.learner))
         if task.kind is Kind.TRAIN:
             message.uncertain_settings.extend(uncertain_settings(self.specs.configuration.federation))
-            message.gradient_step = self.machine.step_rate is not None
+            message.gradient_step = self.machine.stages.step_rate is not None
             self._add_privacy_plan(message, task)
         if command.evaluate:
             self.privacy.evaluates(task.base_version, task.learner)
