@@ -17,7 +17,8 @@ that needs the learners again before its commit, as with masks, adds the phase `
 evaluators, `validation` decides instead.
 
 This module has the phases and their transitions. `start`, `training` and `evaluation` implement the phases, so that a
-protocol adds no branches here. `sources` decides when a round is due, and `Stages` how the learners train in it.
+protocol or an evaluation adds no branches here. `sources` decides when a round is due, and `Stages` how the learners
+train in it.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
@@ -32,13 +33,11 @@ from metisfl_controller.rounds.bookkeeping.selector import Selector
 from metisfl_controller.rounds.bookkeeping.sites import Sites
 from metisfl_controller.rounds.bookkeeping.stages import Stages
 from metisfl_controller.rounds.bookkeeping.termination import Termination
-from metisfl_controller.rounds.evaluation.all_learners import AllLearnersEvaluation
-from metisfl_controller.rounds.evaluation.earlier import EarlierEvaluation
+from metisfl_controller.rounds.evaluation.choice import EvaluationChoice
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
-from metisfl_controller.rounds.evaluation.final import FinalEvaluation
+from metisfl_controller.rounds.evaluation.interface import CurrentEvaluation, End, Finish, Resume
 from metisfl_controller.rounds.evaluation.judge import EvaluationJudge
 from metisfl_controller.rounds.evaluation.masked import TotalWait
-from metisfl_controller.rounds.evaluation.result import ResultEvaluation
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan, quorum_of
 from metisfl_controller.rounds.policies.parameters import Validating
@@ -51,11 +50,9 @@ from metisfl_controller.rounds.training.choice import training_of
 from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, RoundStatus, SettledEvaluation, Step
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
 from metisfl_controller.rounds.validation import Validation
-from metisfl_controller.rounds.values.deadline import Deadline
-from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
-_APPLIES_EVALUATIONS = frozenset({Phase.BETWEEN, Phase.TRAINING, Phase.EVALUATING})
 _NEEDS_LEARNERS = frozenset({Phase.GATHERING, Phase.INITIALISING, Phase.BETWEEN, Phase.TRAINING})
 
 
@@ -104,17 +101,18 @@ class Machine:
         self._training = training_of(training, plan, self._learners, self._commands.append, resumed)
         self.stages = Stages(plan, resumed.stage, self._commands.append)
         self.termination = Termination(plan, resumed.observed, work)
-        self._judging = EvaluationJudge(self.termination, self._commands.append)
+        self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
+        self._judging = EvaluationJudge(self.termination, self.evaluators, self._commands.append)
         self._total = TotalWait(self._commands.append)
         self._unjudged: SettledEvaluation | None = None
         """The open round's evaluation, while its masked total is being added up."""
-        self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
         self.validation = Validation(self.evaluators, self.termination, self._commands.append)
-        self._final: FinalEvaluation | None = None
-        self._result: ResultEvaluation | None = None
-        self._earlier = EarlierEvaluation(self._learners, self.termination, self._total)
-        self._by_all = AllLearnersEvaluation(self._learners)
         self._source = RequestedRounds(self._commands.append, resumed.request) if plan.on_request else RoundSource()
+        self._evaluations = EvaluationChoice(
+            self._learners, self.evaluators, self.termination, self._judging, self._total, self._source.ended
+        )
+        self._evaluation: CurrentEvaluation | None = None
+        """The work of the phase `evaluating`; None in other phases."""
         self._returning = resumed.version is not None
         """The controller was restarted, and learners are reconnecting."""
         self._early_reports: dict[str, EvaluationReport] = {}
@@ -131,7 +129,7 @@ class Machine:
             Phase.BETWEEN: self._between,
             Phase.TRAINING: self._watch_round,
             Phase.CLOSING: self._watch_closing,
-            Phase.EVALUATING: self._watch_final_evaluation,
+            Phase.EVALUATING: self._watch_evaluation,
         }
         if resumed.version is not None:
             self.stages.resume(resumed.version, has_open_sum=resumed.summation is not None)
@@ -218,8 +216,8 @@ class Machine:
         if self.phase is not Phase.ENDED:
             self.stages.observe(event)
             self.evaluators.handle(event)
-            self._earlier.handle(event)
-            self._by_all.handle(event)
+            if self._evaluation is not None:
+                self._evaluation.handle(event)
             try:
                 self._apply(event)
                 self._advance()
@@ -253,8 +251,6 @@ class Machine:
             case m.LearnerLost(learner):
                 self._learners.ready.pop(learner, None)
                 self._training.lost(learner)
-                if self._final is not None:
-                    self._final.lost(learner)
             case m.InitialModelVerified(task) if self.expects(task):
                 self._initial.arrived()
                 self.phase = Phase.COMMITTING
@@ -270,8 +266,6 @@ class Machine:
             case m.TaskFailed(task, why):
                 self._initial.failed(task)
                 self._training.failed(task, why)
-                if self._final is not None:
-                    self._final.failed(task)
             case m.BudgetSpent(learner):
                 self._out_of_budget(f"another training would exceed the privacy budget of {learner}")
             case m.Evaluated():
@@ -279,8 +273,6 @@ class Machine:
             case m.MetricsSummed(total, lead):
                 self._total.summed(total)
                 self.termination.lead = lead
-            case m.ResultFound() if self._result is not None:
-                self._result.found(event)
             case m.SummationEvent():
                 self._training.handle(event, self._now)
                 if self._training.closing:
@@ -328,9 +320,7 @@ class Machine:
             return self._initial.returned(learner)
         if self.phase.has_training:
             return self._training.appeared(learner, self._now)
-        if self.phase is Phase.EVALUATING and self._final is not None:
-            return self._final.appeared(learner, self._now)
-        return False
+        return self._evaluation is not None and self._evaluation.appeared(learner, self._now)
 
     def _out_of_budget(self, message: str) -> None:
         """Handle a learner whose privacy budget is spent.
@@ -348,20 +338,18 @@ class Machine:
             self._budget_spent = Conclusion(reason, message)
 
     def _evaluated_by(self, event: m.Evaluated) -> None:
-        """Pass a learner's metrics to the running evaluations. Between rounds, also keep them for the next one."""
+        """Pass a learner's metrics to the open round. Between rounds, also keep them for the next one."""
         if self.phase is Phase.BETWEEN and event.version == self.version:
             self._early_reports[event.learner] = event.report
         self._training.reported(event.learner, event.version, event.report)
-        if self._final is not None:
-            self._final.reported(event.learner, event.version, event.report)
 
     # ---- progress
 
     def _advance(self) -> None:
         """Make all transitions that are possible now."""
-        previous_phase = None
-        while self.phase not in (previous_phase, Phase.ENDED):
-            previous_phase = self.phase
+        previous_work = None
+        while self.phase is not Phase.ENDED and (self.phase, self._evaluation) != previous_work:
+            previous_work = self.phase, self._evaluation
             if self._next_plan is not None and self.phase in (Phase.GATHERING, Phase.BETWEEN):
                 self._adopt(self._next_plan)
             if self.plan.validating is None:
@@ -377,7 +365,7 @@ class Machine:
             self.phase = result
 
     def _step_rounds(self) -> None:
-        self._apply_evaluations()
+        self._watch_evaluators()
         self._watch_ready_learners()
         if step := self._steps.get(self.phase):
             step()
@@ -423,8 +411,7 @@ class Machine:
         """Abandon the current round or evaluation. A commit in progress is completed."""
         if self.phase in (Phase.TRAINING, Phase.CLOSING, Phase.EVALUATING):
             self._training.abandon(why)
-            self._final = None
-            self.phase = Phase.BETWEEN
+            self._return_to_rounds()
 
     def _between(self) -> None:
         """Start what is due between two rounds: another round, an evaluation, or the commit of a supplied model."""
@@ -458,14 +445,8 @@ class Machine:
         has_learners = self._gathering.done(self._now) if self._returning else self._gathering.enough
         if not has_learners:
             return
-        if self._by_all.is_due(self.plan, version):
-            self.phase = Phase.EVALUATING
-            self._by_all.begin(self.plan, version, self._now)
-            return
-        # After a restart, the interrupted round comes first, because learners may still be working on it.
-        if not self._returning and self._earlier.is_due_between_rounds(self.plan):
-            self.phase = Phase.EVALUATING
-            self._earlier.begin(then=self._return_to_rounds)
+        if evaluation := self._evaluations.between_rounds(self.plan, version, self._now, returning=self._returning):
+            self._evaluate(evaluation)
             return
 
         self._returning = False
@@ -475,20 +456,6 @@ class Machine:
         self.stages.begin(version + 1)
         self._training.adopt(self._source.plan(self.plan, self._now))
         self._training.begin(version, self._early_reports, self._now)
-
-    def _return_to_rounds(self) -> None:
-        self.phase = Phase.BETWEEN
-
-    def _watch_evaluation_by_all(self) -> None:
-        """Return to the rounds once all learners have evaluated, unless their metrics or a limit end the run."""
-        if (evaluation := self._by_all.finish(self._now)) is not None:
-            self.phase = Phase.BETWEEN
-            quorum = quorum_of(len(self.ready), self.plan.quorum_percent)
-            if self._judge(SettledEvaluation(evaluation, enough=len(evaluation.reports) >= quorum)):
-                self._step_rounds()  # The end has the same phase, so `_advance` would see no transition.
-        elif (ending := self._ending) is not None:
-            self._by_all.abandon(ending.message)
-            self.phase = Phase.BETWEEN
 
     def _by_budget(self, version: int) -> Conclusion | None:
         """Return why the run ends if the privacy budget allows no round from this version, or else None."""
@@ -539,19 +506,10 @@ class Machine:
             self._conclude(conclusion, settled_evaluation.evaluation.version)
         return conclusion is not None
 
-    def _apply_evaluations(self) -> None:
-        """Check whether the evaluators' new metrics end the federation, unless a version is being committed."""
-        is_occupied = self._result is not None or self._earlier.is_running or self._by_all.is_running
-        if self.phase not in _APPLIES_EVALUATIONS or is_occupied:
-            return
-        for observed in self.evaluators.conclusive():
-            conclusion = self.termination.observe(observed)
-            if observed.values:
-                self._judging.warn_of_missing_metric()
-            if conclusion is not None and self._final is not None:
-                self._final.conclusion = conclusion
-            elif conclusion is not None:
-                self._conclude(conclusion, observed.version)
+    def _watch_evaluators(self) -> None:
+        """End the run if the evaluators' new metrics say so. They wait during a commit or an evaluation."""
+        if self.phase in (Phase.BETWEEN, Phase.TRAINING) and (verdict := self._judging.by_evaluators()):
+            self._conclude(verdict.conclusion, verdict.version)
 
     def _watch_ready_learners(self) -> None:
         """End the run if it needs learners now, and the termination policy finds that too few are present."""
@@ -567,6 +525,30 @@ class Machine:
         if conclusion := self.termination.by_ready_learners(present, self._now, awaited):
             self._end(conclusion)
 
+    # ---- evaluations without training
+
+    def _evaluate(self, evaluation: CurrentEvaluation) -> None:
+        self.phase = Phase.EVALUATING
+        self._evaluation = evaluation
+
+    def _return_to_rounds(self) -> None:
+        self.phase = Phase.BETWEEN
+        self._evaluation = None
+
+    def _watch_evaluation(self) -> None:
+        """Take the next step of the current evaluation, and do what follows once it is over."""
+        assert self._evaluation is not None
+        match self._evaluation.step(self.plan, self._now, self._ending):
+            case Resume(metrics):
+                self._return_to_rounds()
+                if metrics is not None:
+                    quorum = quorum_of(len(self.ready), self.plan.quorum_percent)
+                    self._judge(SettledEvaluation(metrics, enough=len(metrics.reports) >= quorum))
+            case Finish() as finish:
+                self._finish(finish)
+            case End(conclusion, published):
+                self._end(conclusion, published)
+
     # ---- the end
 
     def _conclude(self, conclusion: Conclusion, version: int) -> None:
@@ -574,7 +556,7 @@ class Machine:
         if version == self.version:
             self._evaluate_last(conclusion)
         else:
-            self._finish(conclusion, version, self.plan.evaluators_deadline(self._now))
+            self._finish(Finish(conclusion, version, self.plan.evaluators_deadline(self._now)))
 
     def _evaluate_last(self, conclusion: Conclusion | None) -> None:
         """Evaluate the newest version without training.
@@ -583,86 +565,20 @@ class Machine:
         """
         assert self.version is not None
         self._training.abandon(conclusion.message if conclusion else "the model is only evaluated")
-        self.phase = Phase.EVALUATING
-
-        # This stays None if the learners' metrics of the version are already known.
-        learners_evaluation = None
-        if self.plan.trains_on_rounded:
-            learners_evaluation = Evaluation(self.version)
-        elif not self._judging.knows(self.version):
-            learners_evaluation = Evaluation(self.version, dict(self._early_reports))
-
         plan = self._source.plan(self.plan, self._now)
-        self._final = FinalEvaluation.begin(
-            conclusion=conclusion,
-            plan=plan,
-            evaluation=learners_evaluation,
-            learners=self._learners,
-            evaluators=self.evaluators,
-            version=self.version,
-            now=self._now,
-            returning=self._returning,
+        final = self._evaluations.final(
+            conclusion, plan, self.version, self._early_reports, self._now, returning=self._returning
         )
+        self._evaluate(final)
 
-    def _watch_final_evaluation(self) -> None:
-        """Once the evaluation is done, record its metrics. Then end the run, or wait for a parent's next request."""
-        if self._by_all.is_running:
-            self._watch_evaluation_by_all()
-            return
-        if self._earlier.is_running:
-            self._earlier.step(self.plan, self._now)
-            return
-        if self._result is not None:
-            if self._result.done(self._now):
-                self._end(self._result.conclusion, self._result.published)
-            return
-
-        assert self._final is not None
-        if not self._final.done(self._now):
-            return
-
-        learners_part = self._final.learners_part
-        if learners_part is not None:
-            if self._total.waits_for(learners_part.evaluation):
-                return
-            conclusion = self._judging.record(learners_part.evaluation, conclusive=True)
-            if conclusion:
-                self._final.conclusion = conclusion
-
-        if self._source.ended():
-            self._final = None
-            self.phase = Phase.BETWEEN
-        else:
-            part = self._final.evaluators_part
-            self._finish(self._final.full_conclusion(self.termination.remark), part.version, part.deadline)
-
-    def _finish(self, conclusion: Conclusion, published: int, deadline: Deadline) -> None:
+    def _finish(self, finish: Finish) -> None:
         """End the run, after the evaluations that its result may still need."""
-        if not (conclusion.complete and self._earlier.may_be_needed(self.plan)):
-            self._evaluate_result(conclusion, published, deadline)
-            return
+        assert self.version is not None
         self._training.abandon("the federation has ended")
-        self.phase = Phase.EVALUATING
-        self._final = None
-        self._earlier.begin(then=lambda: self._evaluate_result(conclusion, published, deadline))
-
-    def _evaluate_result(self, conclusion: Conclusion, published: int, deadline: Deadline) -> None:
-        """End the run. Evaluators that may have skipped its result have until `deadline` to evaluate it."""
-        if self.plan.keeps_best:
-            may_lack_result = bool(self.evaluators.connected)
+        if evaluation := self._evaluations.before_end(finish, self.plan, self.version, self._now):
+            self._evaluate(evaluation)
         else:
-            may_lack_result = published != self.version and bool(self.evaluators.not_reported(published, ()))
-        if deadline.waits_for_work:
-            deadline = self.plan.evaluators_deadline(self._now)
-        if not (may_lack_result and conclusion.complete and self._now < deadline.at):
-            self._end(conclusion, published)
-            return
-
-        self._training.abandon("the federation has ended")
-        self.phase = Phase.EVALUATING
-        self._final = None
-        self._result = ResultEvaluation(conclusion, published, self.evaluators, deadline, self._commands.append)
-        self._result.find()
+            self._end(finish.conclusion, finish.published)
 
     def _fail_round(self, reason: RunReason, message: str) -> None:
         """Handle a round that creates no version. Its source decides whether that ends the federation."""
@@ -679,6 +595,7 @@ class Machine:
         """End the federation, and publish the newest version unless another one is given."""
         self._training.abandon("the federation has ended")
         self.phase = Phase.ENDED
+        self._evaluation = None
         version = self.version if published is None else published
         self._commands.append(m.End(conclusion.complete, conclusion.reason, conclusion.message, version))
 

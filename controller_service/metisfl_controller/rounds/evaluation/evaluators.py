@@ -67,11 +67,9 @@ class Evaluators:
             case _:
                 pass
 
-    def conclusive(self) -> list[Observed]:
-        """Return the metrics of the versions that have become conclusive since the last call, and forget them."""
-        observations = self._conclusive
-        self._conclusive = []
-        return observations
+    def next_conclusive(self) -> Observed | None:
+        """Return the metrics of the next version that has become conclusive, and forget them."""
+        return self._conclusive.pop(0) if self._conclusive else None
 
     @property
     def versions(self) -> Set[int]:
@@ -203,7 +201,7 @@ class Evaluators:
         return evaluator.task is not None or (name not in self.reports(version) and version != evaluator.asked)
 
     def _publish_metrics(self, version: int) -> None:
-        """Emit a version's metrics so far. If no evaluator is working on it any more, keep them for `conclusive`."""
+        """Emit a version's metrics so far. If no evaluator is working on it any more, keep them to be judged."""
         reports = self._reports[version]
         if self._result is not None and version == self._result.version and self._result.evaluated_by - reports.keys():
             return  # These metrics would replace stored ones of other evaluators.

@@ -8,18 +8,28 @@ from itertools import chain
 from metisfl.api.documents import LearnerActivity
 from metisfl.api.reasons import RunReason
 from metisfl.time_limits import DEADLINE_SECONDS
+from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners
+from metisfl_controller.rounds.bookkeeping.sites import Sites
+from metisfl_controller.rounds.bookkeeping.termination import Termination
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
+from metisfl_controller.rounds.evaluation.interface import CurrentEvaluation, Finish, Outcome, Resume
+from metisfl_controller.rounds.evaluation.judge import EvaluationJudge
+from metisfl_controller.rounds.evaluation.masked import TotalWait
 from metisfl_controller.rounds.evaluation.request import EvaluationRequest
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 from metisfl_controller.rounds.values.deadline import Deadline
-from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.evaluation import Evaluation
 from metisfl_controller.rounds.values.names import by_number
-from metisfl_controller.rounds.values.tasks import Kind, TaskId
+from metisfl_controller.rounds.values.tasks import Kind
 
 _URGENT = (RunReason.STOPPED, RunReason.MAX_DURATION_REACHED, RunReason.MAX_ACTIVE_TIME_REACHED)
 """A run that ends for these reasons does not wait until a cancelled training returns."""
+
+
+def _is_urgent(conclusion: Conclusion | None) -> bool:
+    return conclusion is not None and conclusion.reason in _URGENT
 
 
 @dataclass
@@ -36,6 +46,28 @@ class LearnersPart:
     """Whether it waits for a lost learner that is working: it finishes a cancelled task, or loads its data again."""
     failed: set[str] = field(default_factory=set)
     _lost: set[str] = field(default_factory=set)
+
+    @classmethod
+    def begin(
+        cls,
+        conclusion: Conclusion | None,
+        plan: Plan,
+        learners: Learners,
+        evaluation: Evaluation,
+        now: float,
+        *,
+        returning: bool,
+    ) -> LearnersPart:
+        """Ask the ready learners. If others are `returning` after a restart, they get some time to reconnect."""
+        part = cls(
+            EvaluationRequest(learners, evaluation, plan.deadline(now)),
+            expected=plan.expected_learners,
+            complete_at=now + plan.gather_grace if returning else now,
+            waits_for_lost=plan.waits_for_work and not _is_urgent(conclusion),
+        )
+        for learner in by_number(learners.ready):
+            part.ask(learner)
+        return part
 
     @property
     def evaluation(self) -> Evaluation:
@@ -54,10 +86,19 @@ class LearnersPart:
         self.evaluation.forget_offer(learner)
         self.request.ask(earlier_task or learners.task(Kind.EVALUATE, version, learner, 1), version)
 
-    def lost(self, learner: str) -> None:
-        if self.waits_for_lost and learner in self.request.outstanding:
-            self._lost.add(learner)
-        self.request.outstanding.discard(learner)
+    def handle(self, event: m.Event) -> None:
+        match event:
+            case m.Evaluated(learner, version, report):
+                self.request.record(learner, version, report)
+            case m.LearnerLost(learner):
+                if self.waits_for_lost and learner in self.request.outstanding:
+                    self._lost.add(learner)
+                self.request.outstanding.discard(learner)
+            case m.TaskFailed(task) if self.request.asks(task):
+                self.request.release(task.learner)
+                self.failed.add(task.learner)
+            case _:
+                pass
 
     def done(self, now: float) -> bool:
         """Whether there is nothing left to wait for, or the time is over.
@@ -93,6 +134,22 @@ class EvaluatorsPart:
     has_sound_pod: Callable[[str], bool]
     pods_until: float
 
+    @classmethod
+    def begin(
+        cls, conclusion: Conclusion | None, plan: Plan, evaluators: Evaluators, sites: Sites, version: int, now: float
+    ) -> EvaluatorsPart:
+        """Begin to wait. Evaluators get each version without being asked here."""
+        pod_seconds = DEADLINE_SECONDS if plan.evaluator_wait is None else plan.evaluator_wait
+        return cls(
+            evaluators,
+            version,
+            expected=plan.evaluators,
+            complete_at=now + plan.gather_grace,
+            deadline=plan.evaluators_deadline(now),
+            has_sound_pod=sites.has_sound_pod,
+            pods_until=now if _is_urgent(conclusion) else now + pod_seconds,
+        )
+
     def done(self, now: float) -> bool:
         """Whether no evaluator is left to wait for, or the time is over."""
         absent = set(self.missing).intersection(self.expected).difference(self.evaluators.connected)
@@ -115,8 +172,8 @@ class EvaluatorsPart:
         return self.evaluators.not_reported(self.version, self.expected)
 
 
-@dataclass
-class FinalEvaluation:
+@dataclass(eq=False)
+class FinalEvaluation(CurrentEvaluation):
     """The evaluation of the last version by learners and evaluators. `conclusion` says why there are no more rounds, or
     is None if a parent has requested the evaluation. `learners_part` is None if the learners' metrics are already
     known."""
@@ -124,48 +181,15 @@ class FinalEvaluation:
     conclusion: Conclusion | None
     learners_part: LearnersPart | None
     evaluators_part: EvaluatorsPart
+    termination: Termination
+    judge: EvaluationJudge
+    total: TotalWait
+    end_request: Callable[[], bool]
+    """Ends the request of a parent, and returns whether there was one, so that the federation continues."""
 
-    @classmethod
-    def begin(
-        cls,
-        conclusion: Conclusion | None,
-        plan: Plan,
-        evaluation: Evaluation | None,
-        learners: Learners,
-        evaluators: Evaluators,
-        version: int,
-        now: float,
-        returning: bool,
-    ) -> FinalEvaluation:
-        """Begin the final evaluation of `version`, and ask the ready learners for their reports.
-
-        `evaluation` collects those reports, and is None if they are already known. `returning` says that the controller
-        was restarted, so that learners get some time to reconnect.
-        """
-        grace_ends_at = now + plan.gather_grace
-        is_urgent = conclusion is not None and conclusion.reason in _URGENT
-        pod_seconds = DEADLINE_SECONDS if plan.evaluator_wait is None else plan.evaluator_wait
-        evaluators_part = EvaluatorsPart(
-            evaluators,
-            version,
-            expected=plan.evaluators,
-            complete_at=grace_ends_at,
-            deadline=plan.evaluators_deadline(now),
-            has_sound_pod=learners.sites.has_sound_pod,
-            pods_until=now if is_urgent else now + pod_seconds,
-        )
-        if evaluation is None:
-            return cls(conclusion, None, evaluators_part)
-
-        learners_part = LearnersPart(
-            EvaluationRequest(learners, evaluation, plan.deadline(now)),
-            expected=plan.expected_learners,
-            complete_at=grace_ends_at if returning else now,
-            waits_for_lost=plan.waits_for_work and not is_urgent,
-        )
-        for learner in by_number(learners.ready):
-            learners_part.ask(learner)
-        return cls(conclusion, learners_part, evaluators_part)
+    def handle(self, event: m.Event) -> None:
+        if self.learners_part is not None:
+            self.learners_part.handle(event)
 
     def appeared(self, learner: str, now: float) -> bool:
         """Ask a learner that has become ready, unless only evaluators have time left. Returns whether it got a task."""
@@ -174,26 +198,25 @@ class FinalEvaluation:
         self.learners_part.ask(learner)
         return True
 
-    def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
-        if self.learners_part is not None:
-            self.learners_part.request.record(learner, version, report)
-
-    def lost(self, learner: str) -> None:
-        if self.learners_part is not None:
-            self.learners_part.lost(learner)
-
-    def failed(self, task: TaskId) -> None:
-        """Stop waiting for the task's learner. Failures of older tasks are ignored."""
-        if self.learners_part is not None and self.learners_part.request.asks(task):
-            self.learners_part.request.release(task.learner)
-            self.learners_part.failed.add(task.learner)
-
-    def done(self, now: float) -> bool:
+    def step(self, plan: Plan, now: float, ending: Conclusion | None) -> Outcome | None:
+        """Record the metrics once they are complete. If they meet a criterion, that becomes the conclusion."""
+        while verdict := self.judge.by_evaluators():
+            self.conclusion = verdict.conclusion
         learners_done = self.learners_part is None or self.learners_part.done(now)
-        return learners_done and self.evaluators_part.done(now)
+        if not (learners_done and self.evaluators_part.done(now)):
+            return None
 
-    def full_conclusion(self, remark: str) -> Conclusion:
-        """Return the conclusion, and add to its message who did not evaluate the last version, and the `remark`."""
+        if self.learners_part is not None:
+            if self.total.waits_for(self.learners_part.evaluation):
+                return None
+            self.conclusion = self.judge.record(self.learners_part.evaluation, conclusive=True) or self.conclusion
+
+        if self.end_request():
+            return Resume()
+        return Finish(self._full_conclusion(), self.evaluators_part.version, self.evaluators_part.deadline)
+
+    def _full_conclusion(self) -> Conclusion:
+        """Return the conclusion, and add to its message who did not evaluate the last version, and what was missing."""
         assert self.conclusion is not None
         message = self.conclusion.message
         if self.learners_part is not None and self.learners_part.has_failed:
@@ -207,6 +230,6 @@ class FinalEvaluation:
             message += f"; {noun} {', '.join(missing)} did not evaluate the last version in time"
             if not self.evaluators_part.deadline.waits_for_work:
                 message += " (evaluation.evaluatorWaitSeconds)"
-        if remark and self.conclusion.complete:
+        if (remark := self.termination.remark) and self.conclusion.complete:
             message += f"; {remark}"
         return replace(self.conclusion, message=message)

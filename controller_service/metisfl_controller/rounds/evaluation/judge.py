@@ -1,6 +1,7 @@
 """Records the metrics of each version, and determines whether they end the federation."""
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 from metisfl.api.warnings import WarningReason
 from metisfl.faults import Fault
@@ -8,15 +9,24 @@ from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.termination import Observed, Termination
+from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 from metisfl_controller.rounds.values.evaluation import Evaluation, undefined_metrics
 
 
-class EvaluationJudge:
-    """Judges the learners' metrics. Those of evaluators are handled in `evaluators`."""
+class Verdict(NamedTuple):
+    """The metrics of `version` end the federation."""
 
-    def __init__(self, termination: Termination, emit: Callable[[m.Command], None]) -> None:
+    conclusion: Conclusion
+    version: int
+
+
+class EvaluationJudge:
+    """Records the learners' metrics, and judges them and those that `evaluators` has recorded."""
+
+    def __init__(self, termination: Termination, evaluators: Evaluators, emit: Callable[[m.Command], None]) -> None:
         self._termination = termination
+        self._evaluators = evaluators
         self._emit = emit
         self._newest_recorded_version: int | None = None
         self._last_warning = ""
@@ -48,10 +58,20 @@ class EvaluationJudge:
         undefined = undefined_metrics(reports.values())
         observed = Observed(MetricSource.LEARNERS, evaluation.version, values, panel, undefined)
         conclusion = self._termination.observe(observed) if conclusive else None
-        self.warn_of_missing_metric()
+        self._warn_of_missing_metric()
         return conclusion or self._termination.by_votes()
 
-    def warn_of_missing_metric(self) -> None:
+    def by_evaluators(self) -> Verdict | None:
+        """Judge the evaluators' new metrics, up to the first version that ends the federation."""
+        while observed := self._evaluators.next_conclusive():
+            conclusion = self._termination.observe(observed)
+            if observed.values:
+                self._warn_of_missing_metric()
+            if conclusion is not None:
+                return Verdict(conclusion, observed.version)
+        return None
+
+    def _warn_of_missing_metric(self) -> None:
         """Add or withdraw the warning about a required metric that is missing, if the spec accepts that fault."""
         if (problem := self._termination.accepted_missing_metric) != self._last_warning:
             self._last_warning = problem

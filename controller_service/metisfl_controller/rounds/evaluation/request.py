@@ -7,7 +7,8 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
-from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 
 @dataclass
@@ -31,6 +32,13 @@ class EvaluationRequest:
         self.learners.emit(
             m.Dispatch(task, round, evaluate=True, deadline=self.deadline.at, may_be_final=self.may_be_final)
         )
+
+    def ask_all(self, attempt: int) -> None:
+        """Ask the ready learners, and let them discard their other tasks."""
+        learners, version = self.learners, self.evaluation.version
+        for learner in by_number(learners.ready):
+            learners.discard_others(None, learners.take_reported(learner))
+            self.ask(learners.task(Kind.EVALUATE, version, learner, attempt), version)
 
     def handle(self, event: m.Event) -> None:
         """Follow an event, for an owner that asks each learner once and does not wait for one that is lost."""
@@ -60,6 +68,10 @@ class EvaluationRequest:
         """Do not wait for a learner any longer. Returns whether it had a task."""
         self.outstanding.discard(learner)
         return self.tasks.pop(learner, None) is not None
+
+    def waits(self, now: float) -> bool:
+        """Return whether reports are outstanding, and there is time left for them."""
+        return bool(self.outstanding) and not self.is_overdue(now, self.outstanding)
 
     def is_overdue(self, now: float, awaited: Iterable[str]) -> bool:
         """Return whether the time is over. A default deadline waits while one of the `awaited` learners works."""
