@@ -335,3 +335,17 @@ def test_metrics_of_evaluators_without_examples_have_no_weight(script: Scripts) 
     started(f, "e-0")
     assert f.do(m.EvaluatorReported("e-0", 0, EvaluationReport(0, {"accuracy": 1.0}))) == []
     assert f.end is None
+
+
+def test_of_two_versions_that_reach_the_target_during_a_commit_the_first_ends_the_run(script):
+    target = Target("accuracy", at_least=0.9, source=MetricSource.EVALUATORS)
+    f = script(1, Resumed(version=1), max_rounds=9, target=target)
+    f.evaluator_ready("e-0")
+    f.ready("a-0")
+    f.uploads("a-0")
+    f.committed(2)
+    f.uploads("a-0")
+    f.evaluator_reports(1, e_0=0.95)
+    f.evaluator_reports(2, e_0=0.92)
+    assert f.machine.handle(m.Committed(3), f.now)[-1] == m.FindResult(published=1)
+    assert f.do(m.ResultFound(1, frozenset({"e-0"}))) == ["Complete: TargetMetricReached at 1"]
