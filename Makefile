@@ -35,7 +35,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core analytics operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/command-docs hack/metrics-docs hack/pod-schema hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots hack/_coverage hack/line-coverage
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test first-checks quick-unit quick-processes test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes processes-together processes-alone outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone e2e-manual e2e-nodes kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test first-checks quick-unit quick-processes test-full test-gpu has-gpu gpu-commands gpu-adapters lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes processes-together processes-alone outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone e2e-manual e2e-nodes kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 ##@ Everyday
 
@@ -159,8 +159,26 @@ integration: $(READY) ## Real processes on loopback
 
 test-full: test lint-macos extended processes outcomes browser tracking frameworks examples slow-outcomes ray e2e slow earlier-xgboost oldest-kubernetes newest-python lowest-versions ## All tests (hours)
 
+# It installs nothing, because the builds of PyTorch and JAX must match the machine's driver.
+test-gpu: ## The templates and the adapters on an NVIDIA GPU, compared with the CPU: VENV=an environment for CUDA
+	$(MAKE) --no-print-directory --keep-going --jobs 2 --output-sync gpu-commands gpu-adapters
+
+has-gpu:
+	@$(BIN)/python -m tests.support.devices
+
+ON_GPU := METISFL_TEST_DEVICE=cuda KERAS_BACKEND=torch XLA_PYTHON_CLIENT_PREALLOCATE=false OMP_NUM_THREADS=1
+GPU_WORKERS ?= 12
+
+gpu-commands: has-gpu
+	$(ON_GPU) $(PYTEST) --numprocesses $(GPU_WORKERS) --dist worksteal tests/gpu
+
+gpu-adapters: has-gpu
+	$(ON_GPU) $(PYTEST) $(SIDE_BY_SIDE) -k "second_device or 16_bits or large_state or large_optimizer_state" \
+		$(foreach name,torch lightning transformers keras jax,$(call tests_of,$(name))) \
+		tests/unit/learner/adapters tests/unit/learner/tasks/test_large_optimizer_state.py
+
 slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features and 300 seeds of faults
-	$(PYTEST) -m slow $(addprefix --ignore ,$(ADAPTER_TESTS) tests/examples tests/integration/script tests/outcomes tests/tracking) tests
+	$(PYTEST) -m slow $(addprefix --ignore ,$(ADAPTER_TESTS) tests/examples tests/gpu tests/integration/script tests/outcomes tests/tracking) tests
 
 slow-outcomes: $(ADAPTERS) ## `make outcomes` for more options, the other adapters and a pretrained model
 	$(PYTEST) -m slow tests/outcomes

@@ -10,6 +10,7 @@ anew each time, and what they find becomes an example of its own.
 import gc
 import importlib
 import multiprocessing
+import operator
 import os
 import signal
 import sys
@@ -21,6 +22,7 @@ from hypothesis import HealthCheck, settings
 from metisfl.host.library_defaults import set_library_defaults
 from tests.support.clocks import stopped_clock, without_pauses  # noqa: F401 - fixtures
 from tests.support.deadlines import DEADLINES_VARIABLE, Deadlines
+from tests.support.devices import SECOND_DEVICE, SIMULATED
 from tests.support.folder_times import pytest_terminal_summary  # noqa: F401 - a hook
 from tests.support.holds import HOLDS_VARIABLE, Holds
 from tests.support.ordering import long_first
@@ -96,7 +98,10 @@ def preloaded_torch(monkeypatch):
 
 @pytest.fixture(scope="session")
 def second_device():
-    """Calls a module's function in a process in which PyTorch has the device "sim"; see simulated_gpu.py."""
+    """Calls a module's function in a process in which PyTorch has the device `SECOND_DEVICE`; see devices.py."""
+    if SECOND_DEVICE != SIMULATED:
+        yield operator.call
+        return
     with multiprocessing.get_context("spawn").Pool(1) as pool:
         pool.apply(_register_second_device)
         yield lambda function, *arguments, **keywords: pool.apply(function, arguments, keywords)

@@ -12,6 +12,7 @@ import pytest
 from tests.conformance.problems import PROBLEMS, TRAIN_EXAMPLES
 from tests.conformance.rounds import ROUNDS, context, federate, tasks
 from tests.conformance.suite import Conformance, assert_close
+from tests.support.devices import SECOND_DEVICE
 
 RATE_CHANGE = 0.5
 STEPS_BEFORE_CHANGE = sum(task.batch_count(TRAIN_EXAMPLES) for task in tasks()[:-1])
@@ -31,7 +32,7 @@ class ConformanceWithFactors(Conformance):
     rate_factor = 1.0
     """The factor of the learning rate in the code of `learner`."""
 
-    second_device = "sim"
+    second_device = SECOND_DEVICE
     device_tolerance = 1e-5
     without_gradient = ()
     """Tensors whose exact gradient is 0. Adam makes whole steps of their rounding errors, which differ by device."""

@@ -16,6 +16,7 @@ from tests.conformance.factors import RATE_CHANGE, STEPS_BEFORE_CHANGE, Conforma
 from tests.conformance.problems import FEATURES, IGNORED, PROBLEMS, VOCABULARY
 from tests.conformance.rounds import context, tasks
 from tests.conformance.suite import check_received_weights_are_returned
+from tests.support.devices import SECOND_DEVICE, SIMULATED
 
 OPTIMIZER = optax.chain(optax.clip_by_global_norm(0.5), optax.adam(optax.linear_schedule(0.002, 0.02, 20)))
 
@@ -40,7 +41,7 @@ def measure(problem, outputs, y):
 
 class TestJax(ConformanceWithFactors):
     evaluates_in_batches = True
-    second_device = "cpu:1"
+    second_device = "cpu:1" if SECOND_DEVICE == SIMULATED else f"{SECOND_DEVICE}:0"
 
     @pytest.fixture
     def with_second_device(self):
@@ -53,7 +54,7 @@ class TestJax(ConformanceWithFactors):
 
     def device_of(self, learner):
         (device,) = {device for leaf in jax.tree.leaves(learner._params) for device in leaf.devices()}
-        return f"{device.platform}:{device.id}"
+        return str(device) if device.platform == "gpu" else f"{device.platform}:{device.id}"
 
     def optimizer(self):
         """With inject_hyperparams, the learning rate is part of the state."""

@@ -15,6 +15,7 @@ from tests.conformance.overlap import check_overlap
 from tests.conformance.problems import IGNORED, PROBLEMS
 from tests.conformance.suite import check_received_weights_are_returned
 from tests.conformance.torch_models import LOSSES, Lookahead, batches, network, published_outputs, warm_up
+from tests.support.devices import SIMULATED
 from tests.support.lightning_samples import fit, float16
 
 # PyTorch's advice if a loss scale has skipped the first step.
@@ -69,6 +70,8 @@ class TestLightning(ConformanceWithFactors):
 
     def run_on_second_device(self, name, folder):
         """Lightning has no accelerator with the name of the simulated device."""
+        if self.second_device != SIMULATED:
+            return super().run_on_second_device(name, folder)
         create = lightning.Trainer.__init__
 
         def create_for_device(trainer, accelerator, **options):

@@ -13,9 +13,10 @@ SHARES = 30
 MAX_TIMEOUT = 600
 """A test with a longer timeout does not rotate, because it alone can take longer than a share."""
 NEVER = (
-    # These need a cluster, or programs, packages or models that CI does not install.
+    # These need a cluster or a GPU, or programs, packages or models that CI does not install.
     "tests/cluster",
     "tests/examples",
+    "tests/gpu",
     "tests/ray",
     "tests/tracking",
     "tests/integration/controller/test_independent_stores.py",

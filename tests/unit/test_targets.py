@@ -14,8 +14,8 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 FILES = sorted(file.relative_to(ROOT) for file in ROOT.glob("tests/**/test_*.py"))
-NOT_IN_CI = ("tests/examples", "tests/ray", "tests/frameworks/test_qlora.py")
-"""These need large packages that only `make test-full` installs."""
+NOT_IN_CI = ("tests/examples", "tests/gpu", "tests/ray", "tests/frameworks/test_qlora.py")
+"""These need a GPU, or large packages that only `make test-full` installs."""
 ALWAYS_IN_CI = (
     "tests/integration/released",
     "tests/integration/operator/test_rollback.py",
@@ -77,7 +77,7 @@ def left_out(files, selections, *markers):
 
 
 def test_the_full_suite_runs_every_test():
-    full = selections("test-full")
+    full = selections("test-full", "test-gpu")
     assert left_out(FILES, full) == []
     assert left_out(FILES, full, "slow") == []
 

@@ -68,4 +68,4 @@ def test_a_predictor_does_not_round_the_result(make_context):
     learner = TorchLearner(make_context(), network(torch.bfloat16), (INPUTS, LABELS))
     trained = TrainedModel(weights=learner.train(learner.initial_weights(), SMALL_STEPS).weights, parameters={})
     predictor = torch_predictor(network(torch.bfloat16), trained, preprocess=torch.Tensor.bfloat16)
-    np.testing.assert_array_equal(predictor.predict(EIGHTHS), learner.model.eval()(EIGHTHS).detach())
+    np.testing.assert_array_equal(predictor.predict(EIGHTHS), learner.model.cpu().eval()(EIGHTHS).detach())

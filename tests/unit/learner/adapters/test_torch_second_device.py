@@ -19,10 +19,12 @@ from metisfl_learner import TrainingTask, script
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.private_training import PrivateTraining
 from tests.conformance.rounds import context
+from tests.support.devices import SECOND_DEVICE, SIMULATED
 from tests.support.private_training import step
 from tests.support.script_rounds import check_restart_with_head
 
 pytestmark = pytest.mark.extended
+only_simulated = pytest.mark.skipif(SECOND_DEVICE != SIMULATED, reason="it needs the simulated device")
 
 _generator = torch.Generator().manual_seed(0)
 X, Y = torch.randn(24, 1, 4, 4, generator=_generator), torch.randint(0, 3, (24,), generator=_generator)
@@ -94,7 +96,7 @@ def two_rounds(device, norm=nn.BatchNorm2d, outputs=3, y=Y, data=None, private=F
 
 
 def outcome(device, set_up):
-    if device == "cpu" or set_up == "float16":  # GradScaler avoids float64 only on the devices that it knows
+    if device != SIMULATED or set_up == "float16":  # GradScaler avoids float64 only on the devices that it knows
         return two_rounds(device, **SET_UPS[set_up])
     from tests.support.simulated_gpu import without_float64
 
@@ -104,7 +106,7 @@ def outcome(device, set_up):
 
 @pytest.mark.parametrize("set_up", SET_UPS)
 def test_the_results_are_those_of_the_cpu(second_device, set_up):
-    (expected, warned), (found, also_warned) = outcome("cpu", set_up), second_device(outcome, "sim", set_up)
+    (expected, warned), (found, also_warned) = outcome("cpu", set_up), second_device(outcome, SECOND_DEVICE, set_up)
     assert also_warned == warned
     assert found.keys() == expected.keys()
     tolerance = 0.05 if "mixed_precision" in SET_UPS[set_up] else 1e-4
@@ -119,9 +121,9 @@ class Sampling(nn.Linear):
 
 def evaluations_and_draws():
     data = X.flatten(1), Y
-    learner = TorchLearner(replace(context(), parameters={"device": "sim"}), Sampling(16, 3), data, data)
+    learner = TorchLearner(replace(context(), parameters={"device": SECOND_DEVICE}), Sampling(16, 3), data, data)
     weights = learner.initial_weights()
-    return [(learner.evaluate(weights).metrics["loss"], torch.randn(1, device="sim").item()) for _ in range(3)]
+    return [(learner.evaluate(weights).metrics["loss"], torch.randn(1, device=SECOND_DEVICE).item()) for _ in range(3)]
 
 
 def test_evaluations_draw_the_same_numbers_and_leave_those_of_training(second_device):
@@ -130,7 +132,7 @@ def test_evaluations_draw_the_same_numbers_and_leave_those_of_training(second_de
 
 
 def test_a_restarted_script_continues_with_the_random_numbers_of_its_device(second_device, tmp_path):
-    second_device(check_restart_with_head, tmp_path, "sim")
+    second_device(check_restart_with_head, tmp_path, SECOND_DEVICE)
 
 
 def mistake(name):
@@ -141,6 +143,7 @@ def mistake(name):
         {"numpy": tensor.numpy, "mixed": lambda: tensor + torch.ones(2), "float64": tensor.double}[name]()
 
 
+@only_simulated
 @pytest.mark.parametrize(("name", "error"), [("numpy", "numpy"), ("mixed", "same device"), ("float64", "has no")])
 def test_the_device_refuses_what_a_gpu_refuses(second_device, name, error):
     with pytest.raises((TypeError, RuntimeError), match=error):
@@ -161,6 +164,7 @@ def noise_on(device, has_float64):
     return noise, (COUNTS["to_device"] - before) / noise.size
 
 
+@only_simulated
 @pytest.mark.parametrize("has_float64", [True, False])
 def test_noise_is_computed_on_a_device_that_has_float64(second_device, has_float64):
     noise, sent = second_device(noise_on, "sim", has_float64)
@@ -174,12 +178,13 @@ def run_script_template(folder):
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(template)
         patch.setattr(sys, "dont_write_bytecode", True)
-        patch.setattr(script, "context", lambda: script.ScriptContext(parameters={"device": "sim"}, state_dir=folder))
+        site = script.ScriptContext(parameters={"device": SECOND_DEVICE}, state_dir=folder)
+        patch.setattr(script, "context", lambda: site)
         patch.setattr(script, "rounds", lambda *_, **__: range(1))
         names = runpy.run_path(str(template / "train.py"))
     return {state["exp_avg"].device.type for state in names["optimizer"].state.values()}
 
 
 def test_the_script_template_trains_on_the_device_and_saves_for_the_cpu(second_device, tmp_path):
-    assert second_device(run_script_template, tmp_path) == {"sim"}
+    assert second_device(run_script_template, tmp_path) == {SECOND_DEVICE}
     assert all(tensor.is_cpu for tensor in torch.load(tmp_path / "model.pt").values())
