@@ -115,7 +115,7 @@ def launch(
             uid=uid,
             import_paths=(code.files, *code.import_paths),
             frozen_code=code.kept,
-            one_worker_per_gpu=workers is None and ray is None,
+            fits_workers=workers is None,
             ray=ray,
             ray_users=ray_users,
         )

@@ -23,8 +23,8 @@ class SimulationRequest:
     import_paths: tuple[Path, ...]
     frozen_code: Path
     """The file with the copy of the code that the run keeps."""
-    one_worker_per_gpu: bool
-    """Whether there are only as many workers as GPUs if the learner uses one."""
+    fits_workers: bool
+    """Whether to keep only as many workers as the memory allows, if the learner uses a GPU."""
     ray: str | None
     """Address of a Ray cluster to use instead of local workers."""
     ray_users: int = 1

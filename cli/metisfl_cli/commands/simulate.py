@@ -24,7 +24,7 @@ from metisfl_cli.options import DiskFailed, json_option, no_progress_option, out
     "--workers",
     metavar="N",
     type=click.IntRange(1, 1024),
-    help="Number of processes that train.  [default: one for each processor, or for each GPU if the learner uses one]",
+    help="Number of processes that train.  [default: one for each processor, or as many as fit on the GPUs]",
 )
 @click.option(
     "--ray", metavar="ADDRESS", help="Train on a Ray cluster: HOST:PORT of its head, or `auto` on one of its nodes."

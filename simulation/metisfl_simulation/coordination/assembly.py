@@ -27,7 +27,7 @@ from metisfl.logs import logger
 from metisfl.text import plural
 from metisfl.time_limits import HANG_SECONDS
 from metisfl.wire.held import difference_sections
-from metisfl_controller.cgroups import available_cpus
+from metisfl_controller.cgroups import available_cpus, available_memory
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.monitoring.final_version.account import Population
 from metisfl_controller.conductor.view import ConductorView
@@ -54,6 +54,7 @@ from metisfl_simulation.coordination.tasks import Traffic
 from metisfl_simulation.errors import LearnerEndedError, SimulationError
 from metisfl_simulation.messages import Ended, Note, SimulationRequest, Status
 from metisfl_simulation.workers import jobs
+from metisfl_simulation.workers.gpu_memory import Footprint, workers_that_fit
 from metisfl_simulation.workers.local import LocalWorker, when_readable
 from metisfl_simulation.workers.pool import Worker, Workers
 from metisfl_simulation.workers.processes import WorkerProcesses, gpus_of_workers, worker_environment
@@ -164,9 +165,8 @@ class Coordination:
                 self._send(Note(f"note: {WIDENED_NOTE}"))
             if not introduction.repeatable:
                 conductor.committed.warnings.add("LearnerNotRepeatable", _NOT_REPEATABLE)
-            if introduction.uses_gpu and self._request.one_worker_per_gpu:
-                gpus = gpus_of_workers(self._scenario.whole.spec, self._environment)
-                workers.limit(len(gpus) or 1)
+            if introduction.uses_gpu and self._request.ray is None:
+                self._share_gpus(workers, introduction.footprint)
 
             evaluators_workers = workers
             if (
@@ -174,7 +174,7 @@ class Coordination:
                 and self._scenario.training
                 and self._scenario.whole.spec.evaluator_groups
             ):
-                evaluators_workers = self._start_workers(stack, [self._worker_for_evaluators(setup)])
+                evaluators_workers = self._start_workers(stack, [self._worker_for_evaluators(setup)], beside=workers)
                 evaluators_workers.statistics = workers.statistics
             learners = await self._create_learners(workers, evaluators_workers, introduction)
             return await self._run_rounds(conductor, learners, self._traffic(introduction))
@@ -219,12 +219,25 @@ class Coordination:
             stable_split=not began_by_position(folder.history),
         )
 
-    def _start_workers(self, stack: AsyncExitStack, members: Sequence[Worker]) -> Workers:
+    def _start_workers(
+        self, stack: AsyncExitStack, members: Sequence[Worker], beside: Workers | None = None
+    ) -> Workers:
         deadline_seconds = self._scenario.federation.spec.protocol.member.round_deadline_seconds
         patience_seconds = max(MIN_PATIENCE_SECONDS, 3.0 * deadline_seconds) if deadline_seconds else HANG_SECONDS
-        workers = Workers(members, patience_seconds, lambda text: self._send(Note(text)))
+        workers = Workers(members, patience_seconds, lambda text: self._send(Note(text)), beside)
         stack.push_async_callback(workers.close)
         return workers
+
+    def _share_gpus(self, workers: Workers, footprint: Footprint | None) -> None:
+        """Keep as many local workers as fit on the GPUs, or as the user has asked for."""
+        gpus = len(gpus_of_workers(self._scenario.whole.spec, self._environment))
+        if not self._request.fits_workers:
+            count = workers.count
+        elif gpus:
+            count = workers_that_fit(footprint, gpus, available_cpus(), available_memory())
+        else:
+            count = 1  # The learner names its GPU, which may not be the one that was measured.
+        workers.use_gpus(gpus or 1, count)
 
     def _create_workers(self, setup: jobs.Setup) -> AbstractContextManager[Sequence[Worker]]:
         """Return a context manager that provides the workers: actors in a Ray cluster, or else local processes."""

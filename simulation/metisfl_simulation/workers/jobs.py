@@ -17,6 +17,7 @@ from metisfl_learner.learner import Weights
 from metisfl_learner.tasks.steps import PaidTraining
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.checks import Description
+from metisfl_simulation.workers.gpu_memory import Footprint
 
 State = Mapping[str, bytes]
 """The files of a client's state directory, by relative path."""
@@ -84,6 +85,9 @@ class Introduction:
     """Whether a new instance trains like one that is kept."""
 
     uses_gpu: bool = False
+    footprint: Footprint | None = None
+    """The memory that the worker has needed to train on a GPU."""
+
     needs_initial_model: bool = False
 
     initial_weights: Weights | None = None
@@ -179,6 +183,9 @@ class Several:
     statistics: str = ""
     """The statistics of the federation's table as JSON, unless the worker has them already."""
 
+    shares_gpu: bool = False
+    """Whether other workers use the same GPU. A job that runs out of its memory then gets no answer."""
+
 
 @dataclass(frozen=True)
 class Answers:
@@ -186,6 +193,8 @@ class Answers:
 
     answers: Sequence[Answer]
     seconds: float
+    out_of_memory: bool = False
+    """Whether the next job has run out of the memory of a shared GPU. The worker must then be replaced."""
 
 
 Job = Count | Introduce | Measure | Execute | Several

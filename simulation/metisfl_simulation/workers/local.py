@@ -13,6 +13,7 @@ from metisfl_simulation.workers.processes import WorkerProcesses
 from metisfl_simulation.workers.shared_memory import SharingConnection
 
 _EXIT_SECONDS = 1.0
+_STOP_SECONDS = 5.0
 
 
 def when_readable(connection: Connection, callback: Callable[[], None]) -> None:
@@ -42,6 +43,7 @@ class LocalWorker:
         self._launcher = launcher
         self._processes = processes
         self._running: tuple[Child, SharingConnection] | None = None
+        self._stopped: Child | None = None
 
     async def start(self) -> None:
         process, connection = self._processes.next(self._launcher)
@@ -59,8 +61,13 @@ class LocalWorker:
         if self._running is not None:
             process, messages = self._running
             self._running = None
+            self._stopped = process
             process.terminate()  # It completes its files. The launcher waits for that at the end.
             messages.connection.close()
+
+    async def wait_until_ended(self) -> None:
+        if self._stopped is not None:
+            await asyncio.to_thread(end_child, self._stopped, _STOP_SECONDS)
 
     async def _exchange(self, message: object) -> Any:
         """Send a message and return the answer. Only the wait between them is asynchronous, as both are sent whole."""

@@ -82,6 +82,9 @@ class RayWorker:
             ray.kill(self._actor)
             self._actor = None
 
+    async def wait_until_ended(self) -> None:
+        """Do nothing, because Ray gives a GPU to the next actor only after that."""
+
 
 class _Actor:
     def ready(self) -> None:

@@ -1,11 +1,13 @@
-"""Distributes jobs to workers, and repeats the jobs of workers that are lost."""
+"""Distributes jobs to workers, and repeats the jobs of workers that are lost or run out of a shared GPU's memory."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+import math
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from itertools import count
-from typing import Protocol
+from typing import Any, Protocol
 
+from metisfl.text import plural
 from metisfl.time_limits import STALLED_SECONDS
 from metisfl_simulation.errors import SimulationError
 from metisfl_simulation.workers.jobs import Answer, Answers, Fatal, Job, Several, Version
@@ -23,6 +25,10 @@ class WorkerLostError(Exception):
     """The worker's process has ended."""
 
 
+class _CrowdedError(Exception):
+    """A job may have failed because of the other workers on its GPU. The message says what has happened."""
+
+
 class Worker(Protocol):
     """One process, which can be started again after it was lost. `start` and `run` raise WorkerLostError."""
 
@@ -37,6 +43,9 @@ class Worker(Protocol):
 
     def stop(self) -> None:
         """End the process. Can be called repeatedly."""
+
+    async def wait_until_ended(self) -> None:
+        """Return when the process that was stopped has released its memory."""
 
 
 @dataclass(order=True)
@@ -54,9 +63,12 @@ class Workers:
     """Gives jobs to workers in the order of submission.
 
     `patience` is the number of seconds to wait for one answer. It does not apply while all workers are queued.
+    `beside` are other workers on the same GPUs, which also become fewer if these run out of memory.
     """
 
-    def __init__(self, workers: Sequence[Worker], patience: float, note: Callable[[str], None]) -> None:
+    def __init__(
+        self, workers: Sequence[Worker], patience: float, note: Callable[[str], None], beside: Workers | None = None
+    ) -> None:
         self.count = len(workers)
         self.together = 1
         """How many jobs like the last ones a worker may get at once."""
@@ -68,9 +80,10 @@ class Workers:
         self._queue: asyncio.PriorityQueue[_Request] = asyncio.PriorityQueue()
         self._numbers = count()
         self._broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._serving = [asyncio.create_task(self._serve(worker)) for worker in workers]
-        for task in self._serving:
-            task.add_done_callback(self._on_serving_end)
+        self._gpus = 0
+        self._gpu_users = beside or self
+        self._shrinking: asyncio.Task[None] | None = None
+        self._serving = [self._start_task(self._serve(worker)) for worker in workers]
 
     def submit(self, job: Job, version: Version | None = None) -> asyncio.Future[Answer]:
         """Queue a job. If the returned future is cancelled before a worker is free, the job is skipped."""
@@ -99,16 +112,43 @@ class Workers:
         assert isinstance(answer, kind)
         return answer
 
-    def limit(self, count: int) -> None:
-        """End all but the first `count` workers. Call it while no job is running."""
+    def use_gpus(self, gpus: int, count: int) -> None:
+        """Keep the first `count` workers, which are spread evenly over the `gpus`. Call it while no job is running."""
+        self._gpus = gpus
         for task in self._serving[count:]:
             task.cancel()
         self.count = min(self.count, count)
 
     async def close(self) -> None:
-        for task in self._serving:
-            task.cancel()
-        await asyncio.gather(*self._serving, return_exceptions=True)
+        await _cancel([*self._serving, self._shrinking] if self._shrinking else self._serving)
+
+    @property
+    def _share_gpus(self) -> bool:
+        return 0 < self._gpus < self.count
+
+    def _use_fewer(self, reason: str) -> Awaitable[None]:
+        """Begin to halve the number of workers, unless that is under way. The result waits until it is done."""
+        if self._shrinking is None or self._shrinking.done():
+            self._shrinking = self._start_task(self._restart_half(reason))
+        return asyncio.shield(self._shrinking)
+
+    async def _restart_half(self, reason: str) -> None:
+        """End all workers, and start half as many for each GPU. Their jobs return to the queue.
+
+        None is kept, because frameworks hold on to the memory that they have used. So once a worker is alone, a job has
+        as much memory as if the GPU had never been shared.
+        """
+        await _cancel(self._serving)
+        await asyncio.gather(*(worker.wait_until_ended() for worker in self._workers))
+        per_gpu = max(1, math.ceil(self.count / self._gpus) // 2)
+        self.count = min(self.count, per_gpu * self._gpus)
+        self._note(f"{reason}; continuing with {plural(self.count, 'worker')}, and repeating the unfinished tasks")
+        self._serving = [self._start_task(self._serve(worker)) for worker in self._workers[: self.count]]
+
+    def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        task.add_done_callback(self._on_serving_end)
+        return task
 
     def _are_queued(self) -> bool:
         return all(worker.is_queued for worker in self._workers)
@@ -148,13 +188,17 @@ class Workers:
                 if failed_starts == MAX_ATTEMPTS:
                     raise SimulationError(f"a worker cannot be started: {error}") from error
                 self._note(f"a worker was lost, and others do its work until it is replaced: {error}")
+            except _CrowdedError as error:
+                worker.stop()
+                await asyncio.gather(worker.wait_until_ended(), self._gpu_users._use_fewer(str(error)))
             finally:
                 worker.stop()
 
     async def _work(self, worker: Worker) -> None:
         """Run queued requests on one worker, several at a time, and send it a model version only if it lacks it.
 
-        If the worker is lost, its requests are handed to `_repeat`, and WorkerLostError is raised.
+        If the worker is lost, its requests are handed to `_repeat`, and WorkerLostError is raised. On a shared GPU, a
+        loss or a lack of memory is not blamed on the job, and raises _CrowdedError.
         """
         sent_version: Version | None = None
         sent_statistics = ""
@@ -167,15 +211,27 @@ class Workers:
             version = first.version
             statistics = "" if sent_statistics else self.statistics
             sent_statistics = self.statistics
+            shares_gpu = self._gpu_users._share_gpus
+            several = Several([request.job for request in requests], _TOGETHER_SECONDS, statistics, shares_gpu)
             try:
-                several = Several([request.job for request in requests], _TOGETHER_SECONDS, statistics)
-                self._distribute(await worker.run(several, None if version is sent_version else version), requests)
+                done = await worker.run(several, None if version is sent_version else version)
+            except asyncio.CancelledError:
+                self._queue_again(requests)
+                raise
             except WorkerLostError as error:
+                if shares_gpu:  # Some libraries abort if memory runs out, and so does the kernel for the host's.
+                    self._queue_again(requests)
+                    raise _CrowdedError(f"a worker was lost, perhaps for lack of memory ({error})") from error
                 for request in requests:
                     if len(requests) == 1:  # Among several requests, the one that caused the loss is not known.
                         request.attempts += 1
                     self._repeat(request, error)
                 raise
+
+            assert isinstance(done, Answers)
+            self._distribute(done, requests)
+            if done.out_of_memory:
+                raise _CrowdedError("a GPU's memory has run out")
             sent_version = version or sent_version
 
     def _take_batch(self, first: _Request) -> list[_Request]:
@@ -194,16 +250,14 @@ class Workers:
                 requests.append(request)
         return requests
 
-    def _distribute(self, done: Answer, requests: Sequence[_Request]) -> None:
+    def _distribute(self, done: Answers, requests: Sequence[_Request]) -> None:
         """Pass on a worker's answers, queue again the jobs that it did not begin, and adapt `together` to the jobs'
         speed.
         """
-        assert isinstance(done, Answers)
         for request, answer in zip(requests, done.answers, strict=False):
             if not request.answer.done():
                 request.answer.set_result(answer)
-        for request in requests[len(done.answers) :]:
-            self._queue.put_nowait(request)
+        self._queue_again(requests[len(done.answers) :])
 
         # A worker gets as many jobs as it can do in _TOGETHER_SECONDS, if their results fit into one segment.
         if (version := requests[0].version) is not None:
@@ -213,6 +267,10 @@ class Workers:
             jobs_in_segment = SEGMENT_BYTES // max(1, model_bytes)
             self.together = max(1, min(_MOST_TOGETHER, jobs_in_time, jobs_in_segment))
 
+    def _queue_again(self, requests: Sequence[_Request]) -> None:
+        for request in requests:
+            self._queue.put_nowait(request)
+
     def _repeat(self, request: _Request, error: WorkerLostError) -> None:
         """Queue a lost worker's request again, to run alone. After MAX_ATTEMPTS losses, answer it with `Fatal`."""
         request.alone = True
@@ -221,3 +279,9 @@ class Workers:
         elif not request.answer.done():
             learner = getattr(request.job, "learner", "a learner")
             request.answer.set_result(Fatal(f"the code of {learner} has ended {MAX_ATTEMPTS} workers: {error}"))
+
+
+async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

@@ -38,6 +38,7 @@ from metisfl_learner.user_code.loading import construct, load_class, load_client
 from metisfl_simulation.baselines import is_baseline, pooling_client, site_names
 from metisfl_simulation.states import StateDirectories, read_state
 from metisfl_simulation.workers import jobs
+from metisfl_simulation.workers.gpu_memory import MemoryWatch, measure_footprint
 from metisfl_simulation.workers.kept import KeptLearner, NotKeptError, borrowed_generators, generator_states
 from metisfl_simulation.workers.same_training import require_same_training
 
@@ -90,6 +91,7 @@ class Runner:
         """The features that clients have computed with a pretrained network."""
         self._pooling_client = pooling_client(self._spec)
         self._examples_of_sites: list[Any] = []
+        self._memory_watch: MemoryWatch | None = None
 
     def run(self, job: jobs.Job, model: ReceivedModel | None = None) -> jobs.Answer:
         """Do a job. `model` is the job's model, unless it is that of an earlier call."""
@@ -117,9 +119,16 @@ class Runner:
         if several.statistics:
             self._statistics = several.statistics
             self._counting.clear()
-        answers = []
+        watch = None
+        if several.shares_gpu:
+            watch = self._memory_watch = self._memory_watch or MemoryWatch()
+
+        answers: list[jobs.Answer] = []
         for job in several.jobs:
-            answers.append(self.run(job))
+            answer = self.run(job)
+            if watch is not None and watch.has_run_out:
+                return jobs.Answers(answers, time.perf_counter() - began, out_of_memory=True)
+            answers.append(answer)
             if time.perf_counter() - began >= several.seconds:
                 break
         return jobs.Answers(answers, time.perf_counter() - began)
@@ -169,8 +178,11 @@ class Runner:
             require_same_training(self._spec, lambda site: self._prepared_learner(site, {}, pools=True))
 
         with self._prepared_learner(job.learner, {}, noise=False) as second:
-            repeatable = self._is_repeatable(second)
-            return replace(introduction, initial_weights=weights, repeatable=repeatable, uses_gpu=_uses_gpu(second))
+            introduction = replace(introduction, initial_weights=weights, repeatable=self._is_repeatable(second))
+            if not _uses_gpu(second):
+                return introduction
+            footprint = measure_footprint(second.context.placement.observed())
+            return replace(introduction, uses_gpu=True, footprint=footprint)
 
     def _is_repeatable(self, kept: PreparedLearner) -> bool:
         """Return whether a second training has the same result in the instance `kept` as in a new one."""

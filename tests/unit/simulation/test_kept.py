@@ -251,6 +251,29 @@ def test_a_kept_learner_has_the_results_of_new_instances(tmp_path, monkeypatch, 
     assert kept == of_new_instances(tmp_path / "new", kind, monkeypatch)
 
 
+GPU_GENERATOR = torch.Generator()
+
+
+class DrawsOnGpu(Plain):
+    def __init__(self, context):
+        super().__init__(context)
+        GPU_GENERATOR.manual_seed(0)
+
+    def load_client(self):
+        self.set_examples((torch.rand(8, 4, generator=GPU_GENERATOR), torch.arange(8) % 3), None)
+
+
+def test_a_client_does_not_continue_the_gpus_random_numbers_of_another(tmp_path, monkeypatch):
+    monkeypatch.setattr(torch.cuda, "is_initialized", lambda: True)
+    monkeypatch.setattr(torch.cuda, "memory_stats", dict)
+    monkeypatch.setattr(torch.cuda.random, "_lazy_call", lambda call, **_: None)  # Seeding would call the driver.
+    monkeypatch.setattr(torch.cuda, "get_rng_state", GPU_GENERATOR.get_state)
+    monkeypatch.setattr(torch.cuda, "set_rng_state", GPU_GENERATOR.set_state)
+    kept = answers(tmp_path / "kept", DrawsOnGpu)
+    assert Plain.created == 6, "three for each group"
+    assert kept == of_new_instances(tmp_path / "new", DrawsOnGpu, monkeypatch)
+
+
 def test_the_example_is_kept(tmp_path, monkeypatch):
     spec = importlib.util.spec_from_file_location("phones", Path(__file__).parents[3] / "examples/phones/learner.py")
     monkeypatch.setitem(sys.modules, "phones", phones := importlib.util.module_from_spec(spec))

@@ -53,6 +53,16 @@ def _save_immutable(value: object) -> Saved:
     return Saved(value=repr(value))
 
 
+def _gpu_generator_state() -> bytes | None:
+    # Asking would start CUDA in a process that may never use it.
+    return torch.cuda.get_rng_state().numpy().tobytes() if torch.cuda.is_initialized() else None
+
+
+def _set_gpu_generator_state(state: bytes | None) -> None:
+    if state is not None:
+        torch.cuda.set_rng_state(torch.frombuffer(bytearray(state), dtype=torch.uint8))
+
+
 SAVERS.update(
     {
         Tensor: _save_tensor,
@@ -68,3 +78,4 @@ GLOBAL_GENERATORS.append(
         lambda state: torch.set_rng_state(torch.frombuffer(bytearray(state), dtype=torch.uint8)),
     )
 )
+GLOBAL_GENERATORS.append(GlobalGenerator(torch.cuda.manual_seed, _gpu_generator_state, _set_gpu_generator_state))
