@@ -70,7 +70,8 @@ def test_a_disk_that_is_too_small_stops_the_run_before_its_first_round(disk: Dis
     assert status == 3, (out, err)
     assert re.fullmatch(
         rf"Error: the disk is too small: the run needs up to \d+\.\d MiB in {output}, which has room for \d+\.\d MiB; "
-        r"free another \d+\.\d MiB on that disk, or use a larger one; after fixing this, continue with: .*\n",
+        r"free another \d+\.\d MiB and room for local learners' state and the result "
+        r"on that disk, or use a larger one; after fixing this, continue with: .*\n",
         err,
     )
     assert not (disk.root / "out" / "models" / "v000001.safetensors").exists()

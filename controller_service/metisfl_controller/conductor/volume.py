@@ -161,7 +161,8 @@ def remedy(spec: FederationSpec, needed: int, room: int, *, in_cluster: bool) ->
     # Some storage classes give each volume a folder on a shared disk, whatever its size.
     if in_cluster and quantity_bytes(storage.size) < gibibytes * 2**30:
         return f"set spec.controller.storage.size to {gibibytes}Gi"
-    return f"free another {size(needed - room)} on that disk, or use a larger one"
+    for_others = "" if in_cluster else " and room for local learners' state and the result"
+    return f"free another {size(needed - room)}{for_others} on that disk, or use a larger one"
 
 
 @dataclass(eq=False, kw_only=True)

@@ -12,6 +12,9 @@ from tempfile import TemporaryFile
 TOO_SMALL = "the disk is too small: "
 """The beginning of the error of a controller whose disk cannot hold the run."""
 
+IS_FULL = "the disk is full"
+"""The end of the error of a process that has run out of space."""
+
 _FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 _ERRNOS = _FULL | {errno.EROFS, errno.EIO, errno.EFBIG}
 _SQLITE_CODES = frozenset(
@@ -70,7 +73,7 @@ def _cause(error: OSError | sqlite3.Error, folder: Path) -> str:
     """Return the cause of a storage error in `folder` as a clause. It may create a temporary file to find out."""
     code = getattr(error, "errno", None)
     if code in _FULL or _sqlite_code(error) == sqlite3.SQLITE_FULL:
-        return "the disk is full"
+        return IS_FULL
     if code == errno.EROFS:
         return "the disk is read-only"
     if isinstance(error, sqlite3.Error):

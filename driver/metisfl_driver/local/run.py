@@ -16,7 +16,7 @@ from metisfl.api.changes import EndingDocument
 from metisfl.display.formatting import training_time
 from metisfl.exits import LearnerExit
 from metisfl.faults import needs_new_run
-from metisfl.host.disks import TOO_SMALL, DiskError
+from metisfl.host.disks import IS_FULL, TOO_SMALL, DiskError
 from metisfl.host.files import write_text
 from metisfl.launcher.interrupts import Interrupted, Interrupts
 from metisfl.launcher.parent import Launcher
@@ -114,6 +114,9 @@ def _check_disk(folder: RunFolder, failure: Failure) -> None:
     for line in failure.process.lines[-1:] if failure.process else ():
         if TOO_SMALL in line:
             raise DiskError(line[line.index(TOO_SMALL) :])
+        # Unfinished files may have been removed since, so that the disk no longer looks full.
+        if IS_FULL in line and str(folder.root) in line:
+            raise DiskError(f"{folder.root} cannot be written: {IS_FULL}")
     folder.check_room()
 
 

@@ -27,6 +27,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from metisfl.host.disks import check_room
 from metisfl.host.platforms import drop_cached
 from metisfl_learner.context.timeline import Moment
 from metisfl_learner.learner import LearnerContext, ParameterError
@@ -93,6 +94,7 @@ class OptimizerStore[T]:
 
         self._held: _Held[T] | None = None
         self._held_at: Moment | None = None
+        self._nbytes = 0
         self._needed: list[str] = []
         """The names of the states that a task may still start from, newest first."""
         self.needs_cancelled = False
@@ -166,6 +168,7 @@ class OptimizerStore[T]:
         repeatable_rounds = 2 if now is not None and now.overlaps else 1
         self._held = _Held(self._new_name(), state)
         self._held_at = now
+        self._nbytes = nbytes
         self._needed = [self._held.name, *earlier[:repeatable_rounds]]
         self.needs_cancelled = False
 
@@ -173,7 +176,7 @@ class OptimizerStore[T]:
         self._checkpoints.save(np.frombuffer(header, np.uint8), *parts)
         if self._writes_always:
             self.write()
-        elif self._is_due(nbytes):
+        elif self._is_due():
             self._writes.defer(self.write)
 
     def hold_cancelled(self, state: T) -> None:
@@ -204,6 +207,8 @@ class OptimizerStore[T]:
             written = self._written()
             self._remove_all_but([name for name in written if name in self._needed] or written[-1:])
             unfinished.mkdir(parents=True)
+            # A write that cannot finish would first fill the disk, which a local run shares with its controller.
+            check_room(unfinished, self._nbytes)
             self._write(held.state, unfinished)
             unfinished.rename(folder)
             is_committed = 0 < _round_of(held.name) <= self._writes.last_round
@@ -226,11 +231,11 @@ class OptimizerStore[T]:
                     drop_cached(file.fileno())
         self._write_seconds = time.monotonic() - began_at
 
-    def _is_due(self, nbytes: int) -> bool:
+    def _is_due(self) -> bool:
         """Return whether another write would stay within the share of the time that writing may take."""
         if self._waiting_since is None or (self._syncing is not None and self._syncing.is_alive()):
             return False
-        write_seconds = self._write_seconds or nbytes / _ASSUMED_BYTES_PER_SECOND
+        write_seconds = self._write_seconds or self._nbytes / _ASSUMED_BYTES_PER_SECOND
         return write_seconds <= _SHARE_OF_TIME * (time.monotonic() - self._waiting_since)
 
     def _load(self, wanted: str) -> _Held[T] | None:

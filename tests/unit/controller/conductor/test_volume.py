@@ -75,7 +75,11 @@ def test_a_continued_run_does_not_need_the_versions_that_it_has_removed() -> Non
         ({}, True, "set spec.controller.storage.size to 14Gi"),
         ({"existingClaim": "kept"}, True, "enlarge the claim kept to 14Gi"),
         ({"size": "100Gi"}, True, "free another 11.0 GiB on that disk, or use a larger one"),
-        ({}, False, "free another 11.0 GiB on that disk, or use a larger one"),
+        (
+            {},
+            False,
+            "free another 11.0 GiB and room for local learners' state and the result on that disk, or use a larger one",
+        ),
     ],
 )
 def test_the_remedy(storage: dict[str, str], in_cluster: bool, expected: str) -> None:

@@ -1,7 +1,9 @@
 """A large optimiser's state stays in memory. The oracle is a learner that saves and loads it in every round."""
 
+import shutil
 import threading
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -177,6 +179,16 @@ def test_a_failed_write_leaves_the_state_in_memory(start, expected, tmp_path):
     (tmp_path / "optimizer-states").touch()
     site = start(saveOptimizer="always")
     assert [site.train(1), site.train(2)] == [expected[1], expected[2]]
+    assert "LearnerStateNotSaved" in site.prepared.context.warnings.messages
+
+
+def test_a_state_that_does_not_fit_is_not_begun(start, monkeypatch):
+    begun = []
+    monkeypatch.setattr(kept_state, "write_state", lambda *_: begun.append(True))
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=10))
+    site = start(saveOptimizer="always")
+    site.train(1)
+    assert not begun
     assert "LearnerStateNotSaved" in site.prepared.context.warnings.messages
 
 
