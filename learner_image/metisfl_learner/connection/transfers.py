@@ -113,9 +113,10 @@ class Download:
     def what(self) -> str:
         return f"version {self.version}"
 
-    def received(self) -> ReceivedModel:
-        """Return the received model, decoded."""
-        return ReceivedModel.decoded(self.sections, [part for _, _, part in self.sections.split(self.buffer)])
+    def received(self, allocate: Callable[[int], Buffer] = aligned_zeros) -> ReceivedModel:
+        """Return the received model, decoded. See `ReceivedModel.decoded`."""
+        contents = [part for _, _, part in self.sections.split(self.buffer)]
+        return ReceivedModel.decoded(self.sections, contents, allocate)
 
     def request(self, lease_id: str) -> pb.DownloadRequest:
         """Return the request for the missing data."""

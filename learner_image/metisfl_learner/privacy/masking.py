@@ -25,7 +25,7 @@ from metisfl.secure_aggregation.quantisation import RANGES, Quantisation
 from metisfl.secure_aggregation.roster import Roster
 from metisfl.secure_aggregation.weights import accumulated_steps, relative_weight
 from metisfl.wire.announcements import from_message, to_message
-from metisfl.wire.layout import Buffer, Layout, aligned_zeros
+from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.masked import is_quantised, masked_parts, masked_sections, masked_values, packing_of
 from metisfl_learner.privacy.protection import Protection, model_digest
 from metisfl_learner.terms import Terms
@@ -254,7 +254,7 @@ class Masks(Protection):
         """Return the upload of a result: its update as integers, packed if the roster asks for that, and masked."""
         assert session.roster is not None
         # The update stays as it is: if the controller restarts, it is masked again, with new keys.
-        section = aligned_zeros(encoder.uploads.nbytes + 4 * SPARE_WORDS)  # A word has 4 bytes.
+        section = encoder.transfer_memory.zeros(encoder.uploads.nbytes + 4 * SPARE_WORDS)  # A word has 4 bytes.
         vector = masked_values(section)[:-SPARE_WORDS]
         self._write_integers(session.roster, result, encoder.layout, vector)
 

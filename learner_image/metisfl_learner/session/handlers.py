@@ -89,9 +89,10 @@ class TaskHandlers:
         self._protection = protection
         self._loaded_sha256: str | None = None
         """Checksum of the frozen tensors that have replaced the learner's own."""
-        self._memory = ReusedMemory()
+        self._decoded_memory = ReusedMemory()
         self._held = HeldModel()
         self._result_memory = ReusedMemory(REUSED_RESULT_BYTES)
+        self._update_memory = ReusedMemory()
         self._download_seconds = 0.0
         """How long the last download of a model took, without frozen tensors, which are only transferred once."""
         self._handlers: dict[pb.TaskKind.ValueType, Handler] = {
@@ -127,13 +128,21 @@ class TaskHandlers:
 
         running.begin_computing(pb.ACTIVITY_TRAINING)
         trained_from = await self._protection.describe_training(task, received.model, steps.prepared.layout)
-        allocate = (lambda _: received.model) if steps.may_overwrite_received else self._result_memory.allocate
+        allocate = self._result_allocator(steps, received)
         result = await self._call(running, "train", lambda: steps.train(received, steps.charge(), allocate))
 
         if evaluation is not None:
             result.report.evaluation.CopyFrom(evaluation)
         # The id changes when another task continues this one, which may have happened since the result was made.
         return replace(result, task_id=task.task_id, trained_from=trained_from)
+
+    def _result_allocator(self, steps: TaskSteps, received: ReceivedModel) -> Callable[[int], Buffer]:
+        """Return the function that provides the memory for a trained model."""
+        if steps.may_overwrite_received:
+            return lambda _: received.model
+        # Encoding an update needs this memory beside the model and the upload, so keeping it hardly raises the peak.
+        memory = self._update_memory if steps.prepared.encoder.transport.updates else self._result_memory
+        return memory.allocate
 
     async def _merge(self, running: RunningTask) -> Result:
         """Download the updates of a swarm's round, and return their mean as the next version."""
@@ -142,6 +151,7 @@ class TaskHandlers:
         if not isinstance(self._protection, Swarm):
             raise RefusedError("this learner has not joined a swarm")
         await _begin_or_refuse(running)
+        allocate = encoder.transfer_memory.allocate
         arriving: dict[int, Incoming] = {}
         finished = 0
 
@@ -157,12 +167,12 @@ class TaskHandlers:
             return (finished + sum(map(fraction_of, arriving.values()))) / (len(task.updates) + 1)
 
         async def download_update(task_id: str) -> Buffer:
-            download = UpdateDownload(task_id, task.model_version, encoder.uploads, self._memory.allocate)
+            download = UpdateDownload(task_id, task.model_version, encoder.uploads, allocate)
             await fetch(download)
             return download.buffer
 
         async def download_base() -> Buffer:
-            download = Download(task.model_version, encoder.download_of(task.model_version), self._memory.allocate)
+            download = Download(task.model_version, encoder.download_of(task.model_version), allocate)
             await fetch(download)
             received = await self._protection.read(download.received(), task.model_version, encoder.layout)
             return received.model
@@ -207,9 +217,10 @@ class TaskHandlers:
             )
 
         download_class = UnroundedDownload if running.task.unrounded else Download
-        download = download_class(version, encoder.download_of(version), self._memory.allocate, model)
+        download = download_class(version, encoder.download_of(version), encoder.transfer_memory.allocate, model)
         await self._receive(running, download)
-        decoding = asyncio.to_thread(download.received) if beside_training else self._worker.run(download.received)
+        decode = partial(download.received, self._decoded_memory.allocate)
+        decoding = asyncio.to_thread(decode) if beside_training else self._worker.run(decode)
         return await self._protection.read(await decoding, version, encoder.layout)
 
     async def _receive(self, running: RunningTask, download: Incoming) -> None:

@@ -40,8 +40,8 @@ LARGE_BYTES = 64 * 2**20
 FOLDER = "optimizer-states"
 
 _SHARE_OF_TIME = 0.1
-_ASSUMED_BYTES_PER_SECOND = 500e6
-"""The speed of a disk, until a write has been timed."""
+_ASSUMED_BYTES_PER_SECOND = 125e6
+"""The speed of a disk until a write has been timed, which is that of a usual volume in a cloud."""
 
 _HEADER = b"large optimizer state\n"
 _HEADER_BYTES = 256

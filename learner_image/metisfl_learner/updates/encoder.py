@@ -12,6 +12,7 @@ from metisfl.schemes import Scheme
 from metisfl.wire import frames
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer, Layout
+from metisfl.wire.reused_memory import ReusedMemory
 from metisfl.wire.sections import Sections
 from metisfl.wire.transport import Transport
 from metisfl_learner.state.array_stores import ArrayStore, MemoryStore
@@ -98,7 +99,9 @@ class UpdateEncoder:
         control = self._uploads.control
         self.control = None if control is None else ControlVariate(control, layout, stores.control())
         self._upload_states = [state for state in (feedback, self.control) if state is not None]
-        self._steps = _steps(transport, layout, feedback)
+        self.transfer_memory = ReusedMemory()
+        """The memory of a download, which the encoded or masked result takes once the download is no longer used."""
+        self._steps = _steps(transport, layout, feedback, self.transfer_memory)
 
     def download_of(self, version: int) -> Sections:
         return self.downloads if version else self.transport.of_version(0).download_sections(self.layout)
@@ -142,10 +145,12 @@ class UpdateEncoder:
             state.forget(task_id)
 
 
-def _steps(transport: Transport, layout: Layout, feedback: ErrorFeedback | None) -> list[UpdateStep]:
+def _steps(
+    transport: Transport, layout: Layout, feedback: ErrorFeedback | None, memory: ReusedMemory
+) -> list[UpdateStep]:
     """Return the steps for a transport, in order. Whole models need none."""
     if transport.scheme.facts.masked:
         # The protection's quantisation replaces the codec, and finds values that are not finite.
         clip = [ClipNorm(layout, transport.clip_norm)] if transport.clip_norm else []
         return [Subtract(layout), *clip]
-    return [Encode(transport.upload(layout), feedback)] if transport.updates else []
+    return [Encode(transport.upload(layout), feedback, memory)] if transport.updates else []

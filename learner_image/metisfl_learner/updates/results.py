@@ -1,10 +1,10 @@
 """What a task receives, and what it produces."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.layout import Buffer
+from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.sections import CONTROL_SECTION, MODEL_SECTION, Sections
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_learner.updates.encoder import Content
@@ -19,10 +19,15 @@ class ReceivedModel:
     control: Buffer | None = None
 
     @classmethod
-    def decoded(cls, sections: Sections, contents: Sequence[Buffer]) -> ReceivedModel:
-        """Decode the contents of a download's sections. With codec Float32, the result is in the same memory."""
-        encodings = zip(sections.encodings, contents, strict=True)
-        parts = {name: encoding.decode(content) for (name, encoding), content in encodings}
+    def decoded(
+        cls, sections: Sections, contents: Sequence[Buffer], allocate: Callable[[int], Buffer] = aligned_zeros
+    ) -> ReceivedModel:
+        """Decode the contents of a download's sections. With codec Float32, the result is in the same memory.
+        Otherwise, `allocate` provides its buffer."""
+        parts = {}
+        for (name, encoding), content in zip(sections.encodings, contents, strict=True):
+            into = None if encoding.codec.lossless else allocate(encoding.layout.nbytes)
+            parts[name] = encoding.decode(content, into)
         return cls(parts[MODEL_SECTION], parts.get(CONTROL_SECTION))
 
     @property

@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.masked import is_quantised
+from metisfl.wire.reused_memory import ReusedMemory
 from metisfl_learner.updates.error_feedback import ErrorFeedback
 from metisfl_learner.user_code.checks import DivergedError
 
@@ -79,10 +80,11 @@ class Encode(UpdateStep):
 
     encoding: Encoding
     feedback: ErrorFeedback | None
+    memory: ReusedMemory
 
     def apply(self, update: Update) -> Update:
         if self.feedback is None:
-            encoded = self.encoding.encode(update.values, base=update.base)
+            encoded = self.encoding.encode(update.values, self.memory.zeros(self.encoding.nbytes), update.base)
         else:
             encoded = self.feedback.encode(update.task_id, self.encoding, update.values, update.base)
         if flaw := self.encoding.flaw(encoded):

@@ -24,6 +24,16 @@ def test_memory_is_reused_once_the_last_view_is_gone(nbytes: int, keep: Callable
     assert memory.allocate(nbytes + 1).size == nbytes + 1
 
 
+def test_a_smaller_buffer_of_zeros_takes_the_same_memory() -> None:
+    memory = ReusedMemory()
+    download = memory.allocate(1024)
+    download[:] = 7
+    address = download.ctypes.data
+    del download
+    upload = memory.zeros(1000)
+    assert (upload.ctypes.data, upload.size, upload.any()) == (address, 1000, False)
+
+
 @pytest.mark.parametrize(("nbytes", "reused"), [(1024, True), (1025, False)])
 def test_memory_above_the_limit_is_not_kept(nbytes: int, reused: bool) -> None:
     memory = ReusedMemory(max_bytes=1024)
