@@ -27,10 +27,11 @@ from metisfl_controller.aggregation.memory import ModelMemory, default_budget, l
 from metisfl_controller.aggregation.registry import kept_bytes, learner_state, maker_of_state, max_slots, stored_updates
 from metisfl_controller.cgroups import available_memory
 from metisfl_controller.clock import Clock
-from metisfl_controller.conductor.assembly import assemble_conductor
+from metisfl_controller.conductor.assembly import Inputs, assemble_conductor
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.requests.requested_round import RequestedRound
 from metisfl_controller.conductor.resuming import load
+from metisfl_controller.conductor.runtime import Runtime
 from metisfl_controller.conductor.versions.served_versions import travelling_models
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.metrics import ControllerMetrics
@@ -127,10 +128,10 @@ async def create_conductor(
         await committed.close()
         raise
 
-    newest_version = committed.latest.version if committed.latest else None
-    request = read_request(settings.state_dir, newest_version) if spec.parent else None
+    request = read_request(settings.state_dir, resumed.version) if spec.parent else None
     secret_rounds = federation.spec.noise.facts.secret_participants and not simulated
-    return assemble_conductor(
+    metrics = ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds)
+    inputs = Inputs(
         settings=settings,
         configuration=configuration,
         uid=uid,
@@ -139,15 +140,14 @@ async def create_conductor(
         committed=committed,
         resumed=resumed,
         uploads=Uploads(memory, log, copier_verifies=federation.spec.security.tls.enabled, others=others),
-        metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
-        clock=clock,
+        runtime=Runtime(clock=clock, log=log, metrics=metrics),
         plan=plan,
         simulated=simulated,
         join=bytes_of if others is None else others.memory.join,
-        log=log,
         open_given_model=_given_model_opener(federation, settings, memory.directory, log, committed.warnings),
         requested=RequestedRound.stored(request, clock()) if request else None,
     )
+    return assemble_conductor(inputs)
 
 
 def _is_plain(spec: FederationSpec, transport: Transport) -> bool:

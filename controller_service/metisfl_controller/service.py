@@ -131,10 +131,10 @@ async def serve(
         async def amend(changed: Configuration) -> None:
             await security.amend(settings, changed.federation.spec)
             conductor.amend(changed)
-            conductor.connections.end_revoked(security.certificates.revoked)
+            conductor.learners.connections.end_revoked(security.certificates.revoked)
 
         def warn(message: str) -> None:
-            conductor.monitor.warn(Warn(WarningReason.CHANGE_IGNORED, message))
+            conductor.monitoring.monitor.warn(Warn(WarningReason.CHANGE_IGNORED, message))
 
         background_tasks = [
             asyncio.create_task(follow(files, configuration, amend, warn, log)),
@@ -204,7 +204,7 @@ def _rest_app(conductor: Conductor, security: Security, settings: Settings, even
     view = ConductorView(conductor)
     token = token_source(settings.api_token_file) if settings.api_token_file else None
     may_read_all = partial(may_read_learner_metrics, token, settings.metrics_token_sha256)
-    app = build_app(view, events, conductor.metrics.registry, may_read_all)
+    app = build_app(view, events, conductor.runtime.metrics.registry, may_read_all)
     app.include_router(action_routes(conductor, events, settings.user_actions))
     app.include_router(security_routes(security))
     app.include_router(pod_routes(conductor.note_pods))
@@ -228,7 +228,7 @@ async def _serve_learners(
         except OSError as error:
             raise _not_listening(ControllerVariable.GRPC_ADDRESS, address, _PORT_TAKEN) from error
         warn = conductor.committed.warnings.add
-        await processes.start(address, handlers, conductor.metrics.loop_cpu, warn, tls=security.tls is not None)
+        await processes.start(address, handlers, conductor.runtime.metrics.loop_cpu, warn, tls=security.tls is not None)
         return processes.stop, address
 
     server = create_server(direct_handler(handlers), max_connections())

@@ -107,7 +107,8 @@ def federation_with(**spec):
 
 
 def task_of(configuration):
-    parts = {field.name: MagicMock() for field in fields(Dispatcher)} | {"specs": Specs(configuration, dict)}
+    specs = Specs(configuration, Mock(), Mock(), dict)
+    parts = {field.name: MagicMock() for field in fields(Dispatcher)} | {"specs": specs}
     parts["privacy"].shared = parts["machine"].stages.step_rate = None
     Dispatcher(**parts).send_task(Dispatch(TaskId.parse("a/1/train/0/site-0/1"), 1))
     _, message = parts["connections"].send.call_args.args

@@ -1,9 +1,10 @@
 """Connects the pure state machine with learners, storage and aggregation, on one event loop.
 
-The conductor groups its parts into `learners` (connections and the checks of a Join), `versions` (from an upload to a
-served version), `summation`, `privacy`, `tables`, `requests` (rounds for an aggregator) and `monitoring`.
-`assemble_conductor` in `assembly.py` builds and connects these parts, and passes them to the class `Conductor`. The
-parts report events through one `EventQueue`. The servers and the simulator pass the calls of learners to
+`assemble_conductor` in `assembly.py` builds the parts, and gives each the parts of the committed state that it uses.
+The class `Conductor` has them in four groups: `Learners`, `Models`, `Monitoring` and `Outputs`. The parts in `privacy`,
+`tables` and `requests` (rounds for an aggregator) only work if the spec asks for them.
+
+The parts report events through one `EventQueue`. The servers and the simulator pass the calls of learners to
 `LearnerCalls`, and read the run through `ConductorView`, which cannot change it. Of the servers, only the routes for
 the commands of users and aggregators import `Conductor`.
 

@@ -13,11 +13,15 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.result import is_untrained
 from metisfl.spec import FederationSpec
 from metisfl.spec.best import baseline_criterion
+from metisfl.wire.layout import Buffer
 from metisfl.wire.limits import GLOBAL_MODEL
 from metisfl.wire.unsent import FrozenSection
 from metisfl_controller.aggregation.mapped import mapped_file
 from metisfl_controller.conductor.learners.task_messages import stop_message
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.members import Members
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.results import Results
+from metisfl_controller.state.parts.stored_warnings import StoredWarnings
 from metisfl_controller.state.records import StoredVersion
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.transfers.downloads import Download
@@ -30,13 +34,17 @@ _POLL_SECONDS = 0.05
 _READ_BYTES = 1 << 20
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, kw_only=True)
 class Handover:
     """Offers the final model to the sites, and waits until they have it. `spec` returns the latest spec."""
 
     spec: Callable[[], FederationSpec]
     registry: Registry
-    committed: CommittedState
+    results: Results
+    checkpoints: Checkpoints
+    members: Members
+    warnings: StoredWarnings
+    allocate_mapped: Callable[[int], Buffer]
     own_model: Callable[[str, StoredVersion], StoredVersion | None]
     """Returns a learner's own model in a version: see `Instructions.file_of`."""
     initial_model_is_given: Callable[[], bool]
@@ -52,10 +60,10 @@ class Handover:
     @property
     def version(self) -> StoredVersion | None:
         """The version that sites may download now."""
-        outcome = self.committed.outcome
+        outcome = self.results.outcome
         if outcome is None or outcome.state != FederationState.COMPLETE or not self.allowed:
             return None
-        version = self.committed.published_version
+        version = self.results.published_version
         return version if version is not None and version.stored else None
 
     @property
@@ -63,8 +71,8 @@ class Handover:
         """The version that sites may download, followed by the best one if that is the run's result."""
         if self.version is None:
             return []
-        best = self.committed.best_version
-        return [self.version, best] if best is not None and best is self.committed.result else [self.version]
+        best = self.results.best_version
+        return [self.version, best] if best is not None and best is self.results.result else [self.version]
 
     @property
     def awaited(self) -> list[str]:
@@ -83,22 +91,22 @@ class Handover:
         if not models or len(models) < len(offered):
             return []
         final, result = models[0], models[-1]
-        was_left_out = result.name == GLOBAL_MODEL and self.committed.store.named_models.of(result.version)
+        was_left_out = result.name == GLOBAL_MODEL and self.checkpoints.named_models(result.version)
         return [final] if was_left_out and final.name != GLOBAL_MODEL else models
 
     def stop(self, learner: str) -> pb.Task:
         """Return the STOP task, which tells a learner the run's outcome and which models it may download."""
-        assert self.committed.outcome is not None
-        task = stop_message(self.committed.outcome)
-        if self.committed.latest is not None:
-            task.model_version = self.committed.latest.version
+        assert self.results.outcome is not None
+        task = stop_message(self.results.outcome)
+        if self.checkpoints.latest is not None:
+            task.model_version = self.checkpoints.latest.version
         models = self.offered_to(learner)
         for announcement, version in zip((task.published, task.best), models, strict=False):
             file = version.published
             announcement.CopyFrom(pb.PublishedModel(version=version.version, sha256=file.sha256, size=file.bytes))
             if version.name != GLOBAL_MODEL:
                 announcement.model = version.name
-        if self.committed.outcome.state == FederationState.COMPLETE and (result := self.committed.result) is not None:
+        if self.results.outcome.state == FederationState.COMPLETE and (result := self.results.result) is not None:
             if 0 < len(models) < len(self.offered):
                 result = models[0]
             task.result.version = result.version
@@ -106,13 +114,13 @@ class Handover:
             caveats = version_caveats(
                 result.version,
                 is_untrained=is_untrained(result.version, initial_model_is_given=self.initial_model_is_given()),
-                rounds=self.committed.latest.version if self.committed.latest else 0,
-                best=self.committed.best,
-                has_named_models=bool(self.committed.store.named_models.of(result.version)),
-                has_personal_tensors=self.committed.has_personal_tensors,
+                rounds=self.checkpoints.latest.version if self.checkpoints.latest else 0,
+                best=self.results.best,
+                has_named_models=bool(self.checkpoints.named_models(result.version)),
+                has_personal_tensors=self.results.has_personal_tensors,
             )
             caveats += text_caveats(self.spec().table) + pooling_caveats(self.spec())
-            caveats += fault_caveats(self.spec().accept, self.committed.warnings)
+            caveats += fault_caveats(self.spec().accept, self.warnings)
             task.result.remark = "; ".join(caveat.text for caveat in caveats)
         return task
 
@@ -128,13 +136,13 @@ class Handover:
         while self.awaited and not self._closed and time.monotonic() < deadline:  # noqa: ASYNC110 - leases also expire
             await asyncio.sleep(_POLL_SECONDS)
 
-        departed = self.committed.members.departed
+        departed = self.members.departed
         members = [learner for learner in self.registry.learners.values() if learner.id not in departed]
         without_model = sorted(learner.id for learner in members if learner.wants_model and not learner.has_model)
         if without_model:
             message = f"the final model has not reached {', '.join(without_model)}: send them the file"
-            self.committed.warnings.add(WarningReason.MODEL_NOT_RECEIVED, message)
-            await self.committed.save_warnings()
+            self.warnings.add(WarningReason.MODEL_NOT_RECEIVED, message)
+            await self.warnings.save()
 
     def close(self) -> None:
         """Stop waiting."""
@@ -157,12 +165,12 @@ class Handover:
     def _open(self, version: StoredVersion) -> Download:
         """Prepare the published file of a version for download. This blocks while the file is read."""
         nbytes = version.published.bytes
-        source = self.committed.store.published(version)
+        source = self.checkpoints.published(version)
         if isinstance(source, Path):
             content = mapped_file(source, nbytes)
         else:
             with source:
-                content = self.committed.allocate_mapped(nbytes)
+                content = self.allocate_mapped(nbytes)
                 offset = 0
                 while piece := source.read(_READ_BYTES):
                     content.data[offset : offset + len(piece)] = piece

@@ -19,6 +19,8 @@ from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.output.delivery import Delivery
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.state.parts.model_format import ModelFormat
+from metisfl_controller.state.parts.stored_warnings import StoredWarnings
 from metisfl_controller.state.registry import Learner
 from metisfl_controller.transfers.given_model import GivenModelError, is_from_a_federation
 
@@ -31,6 +33,8 @@ class InitialModelAdoption:
     """Opens the files that the spec names, or raises GivenModelError. None if a learner creates the model."""
     specs: Specs
     versions: Versions
+    model_format: ModelFormat
+    warnings: StoredWarnings
     connections: Connections
     privacy: PrivacyAccount
     delivery: Delivery
@@ -67,7 +71,7 @@ class InitialModelAdoption:
                 return
             if is_from_a_federation(self.specs.in_effect().initial_model, files[0]):
                 self.privacy.cannot_know("spec.initialModel comes from another federation, whose ε is not included")
-                await self.versions.committed.save_warnings()
+                await self.warnings.save()
             self._report(await self.versions.adopt_given(files, layout, unsent, ties))
 
     async def _fetch(self, opening: Awaitable[list[BinaryIO]]) -> list[BinaryIO] | None:
@@ -80,7 +84,7 @@ class InitialModelAdoption:
 
     def _report(self, result: m.Event) -> None:
         """Tell the state machine whether version 0 was committed, after refusing the learners with another model."""
-        if self.versions.committed.layout is not None:
+        if self.model_format.layout is not None:
             self.connections.refuse_other_models()
         self.connections.handle(result)
         self.delivery.notify()

@@ -21,13 +21,13 @@ from metisfl_controller.aggregation.changes import trainable_ranges
 from metisfl_controller.aggregation.kept_by_rule import models_view, state_view, stored_tensors
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.model_format import ModelFormat
 from metisfl_controller.state.records import StateError, StoredVersion
-from metisfl_controller.state.store import Store
 
 
-def named_model_files(store: Store, version: int) -> dict[str, Path]:
-    return {name: store.path(model) for name, model in store.named_models.of(version).items()}
+def named_model_files(checkpoints: Checkpoints, version: int) -> dict[str, Path]:
+    return {name: checkpoints.path(model) for name, model in checkpoints.named_models(version).items()}
 
 
 class Instructions:
@@ -39,13 +39,15 @@ class Instructions:
     def __init__(
         self,
         spec: CustomSpec | None,
-        committed: CommittedState,
+        checkpoints: Checkpoints,
+        model_format: ModelFormat,
         metrics: ControllerMetrics,
         handle: Callable[[m.Event], None],
     ) -> None:
         self._spec = spec
         self._class = None if spec is None else load(AGGREGATION, spec)
-        self._committed = committed
+        self._checkpoints = checkpoints
+        self._model_format = model_format
         self._metrics = metrics
         self._handle = handle
         # Evaluators may be one version behind the learners.
@@ -64,7 +66,7 @@ class Instructions:
 
     def model_of(self, learner: str, version: int) -> ModelId | None:
         """Return a learner's own model in a version, or None if the rule fails."""
-        if not self._committed.store.named_models.of(version):
+        if not self._checkpoints.named_models(version):
             return ModelId(version)
         instruction = self._ask(learner, version)
         return None if instruction is None else ModelId.from_wire(version, instruction.model)
@@ -72,7 +74,7 @@ class Instructions:
     def file_of(self, learner: str, version: StoredVersion) -> StoredVersion | None:
         """Return the stored file of what `model_of` names."""
         model = self.model_of(learner, version.version)
-        return None if model is None else self._committed.store.models_of(version)[model.name]
+        return None if model is None else self._checkpoints.models_of(version)[model.name]
 
     def _ask(self, learner: str, version: int) -> pb.Instruction | None:
         try:
@@ -86,9 +88,8 @@ class Instructions:
 
     def _open(self, version: int) -> tuple[Mapping[str, Any], Mapping[str, Weights]]:
         """Return views of the rule's state and the named models of a version. Raises StateError."""
-        committed = self._committed
-        assert committed.uploads is not None
-        files = named_model_files(committed.store, version)
-        ranges = trainable_ranges(committed.uploads.model)
+        assert self._model_format.uploads is not None
+        files = named_model_files(self._checkpoints, version)
+        ranges = trainable_ranges(self._model_format.uploads.model)
         models = models_view(files, lambda name: stored_tensors(files[name]), ranges)
-        return state_view(committed.store.mapped_rule_state(version)), models
+        return state_view(self._checkpoints.mapped_rule_state(version)), models

@@ -100,16 +100,21 @@ class LearnerCalls:
 
     def __init__(self, conductor: Conductor) -> None:
         self._conductor = conductor
-        self.clock = conductor.clock
-        self.metrics = conductor.metrics
-        self.served = conductor.versions.serving.served
+        self.clock = conductor.runtime.clock
+        self.metrics = conductor.runtime.metrics
+        self.served = conductor.models.versions.serving.served
         self.sums = conductor.tables.sums
+        self._events = conductor.runtime.events
+        self._connections = conductor.learners.connections
+        self._uploads = conductor.models.uploads
+        self._validator = conductor.models.validator
+        self._model_format = conductor.committed.model_format
         self._frozen: dict[bytes, Download] = {}
 
     async def admit(self, request: pb.JoinRequest) -> pb.JoinResponse:
         """Check the code of a learner in another process, let it join, and return its terms. Raises
         JoinRefusedError."""
-        code_check = self._conductor.code_check
+        code_check = self._conductor.learners.code_check
         if self._conductor.tables.given_preparation is not None:
             await self._conductor.tables.given_preparation.settled()  # The call has the learner's deadline.
         if refusal := code_check.refusal(request):
@@ -130,14 +135,14 @@ class LearnerCalls:
         if is_model_unusable and not request.only_to_leave:
             self._conductor.registry.refuse(request.group, request.ordinal, "spec.initialModel cannot be used")
 
-        learner = self._conductor.connections.join(request)
+        learner = self._connections.join(request)
         if self._conductor.tables.statistics is not None and not request.only_to_leave:
             self._conductor.tables.statistics.splits.joined(learner)
 
         joins_to_train = not learner.evaluator and not request.only_to_leave
         if joins_to_train:
             spec = self._conductor.federation.spec
-            self._conductor.note_return(learner.id)
+            self._conductor.learners.attendance.note_return(learner.id)
             self._conductor.privacy.joined(learner.id, spec)
             # The learner's group may have been given storage since. If not, the learner sends the warning again.
             self._conductor.committed.warnings.withdraw(WarningReason.LEARNER_STATE_AT_RISK, learner.id)
@@ -157,16 +162,16 @@ class LearnerCalls:
         terms.lease.heartbeat_seconds = registry.heartbeat_seconds
 
         # Add what depends on the stored state.
-        terms.earlier_uids.extend(committed.store.earlier_uids)
-        terms.has_contributed = learner.id in committed.contributions
-        if committed.layout is not None:
-            terms.all_trainable = all(tensor.trainable for tensor in committed.layout.tensors)
-        terms.wrapped_name = committed.wrapped_name
-        terms.frozen_scales = committed.frozen_scales
-        terms.widens_16_bits = committed.widens_16_bits
+        terms.earlier_uids.extend(committed.found.earlier_uids)
+        terms.has_contributed = learner.id in committed.membership.contributions
+        if self._model_format.layout is not None:
+            terms.all_trainable = all(tensor.trainable for tensor in self._model_format.layout.tensors)
+        terms.wrapped_name = self._model_format.wrapped_name
+        terms.frozen_scales = self._model_format.frozen_scales
+        terms.widens_16_bits = self._model_format.widens_16_bits
         if terms.HasField("encryption"):
-            terms.encryption.key_fingerprint = committed.key_fingerprint
-        terms.sends_model = conductor.handover.allowed
+            terms.encryption.key_fingerprint = self._model_format.key_fingerprint
+        terms.sends_model = conductor.outputs.handover.allowed
         if conductor.tables.statistics is not None:
             terms.statistics = conductor.tables.statistics.for_join
             terms.stable_split = conductor.tables.statistics.splits.is_stable(learner)
@@ -186,16 +191,16 @@ class LearnerCalls:
         """Open the stream in whose outbox the learner gets its tasks from now on. Raises StreamRefusedError if its
         model does not match the federation's."""
         self.compare_sources(learner, ready.fingerprints)
-        self._conductor.source_check.check_shares(learner.group, ready.fingerprints)
-        return self._conductor.connections.open_stream(learner, ready, *model, outbox)
+        self._conductor.learners.source_check.check_shares(learner.group, ready.fingerprints)
+        return self._connections.open_stream(learner, ready, *model, outbox)
 
     def compare_sources(self, learner: Learner, fingerprints: Sequence[pb.SourceFingerprint]) -> None:
         """Check the sources that a learner divides against those of the others. This may end the federation."""
-        self._conductor.source_check.compare(learner, fingerprints)
+        self._conductor.learners.source_check.compare(learner, fingerprints)
 
     def disconnect(self, stream: TaskStream) -> None:
         """Close a learner's stream. The learner can return until its lease ends."""
-        self._conductor.connections.close_stream(stream)
+        self._connections.close_stream(stream)
 
     def report(self, learner: Learner, message: pb.LearnerMessage) -> None:
         """Handle any message that follows Ready. Raises UploadError if it is invalid."""
@@ -203,15 +208,14 @@ class LearnerCalls:
         self.warn(learner, message.warnings)
         if message.has_personal_tensors:
             learner.wants_model = True
-            if not conductor.committed.has_personal_tensors:
-                conductor.committed.has_personal_tensors = True
-                conductor.background.start(conductor.committed.save_personal_tensors())
+            if conductor.committed.results.note_personal_tensors():
+                conductor.runtime.background.start(conductor.committed.results.save_personal_tensors())
         for delayed in message.delayed[-MAX_DELAYED_HEARTBEATS:]:
-            conductor.connections.heartbeat(learner, delayed.heartbeat, delayed.age_milliseconds / 1000)
+            self._connections.heartbeat(learner, delayed.heartbeat, delayed.age_milliseconds / 1000)
 
         match message.WhichOneof("message"):
             case "heartbeat":
-                conductor.connections.heartbeat(learner, message.heartbeat)
+                self._connections.heartbeat(learner, message.heartbeat)
             case "evaluation":
                 check_evaluation(message.evaluation)
                 self._evaluated(learner, message.evaluation)
@@ -224,7 +228,7 @@ class LearnerCalls:
                 conductor.masked_metrics.receive(learner.id, message.sum)
             case "masking":
                 try:
-                    conductor.summation.receive(learner.id, message.masking)
+                    conductor.models.summation.receive(learner.id, message.masking)
                 except ValueError as error:
                     raise UploadError(f"secure aggregation: {error}") from error
             case _:
@@ -235,7 +239,7 @@ class LearnerCalls:
         conductor = self._conductor
         is_final_evaluation = conductor.machine.phase is Phase.EVALUATING
         is_from_training_task = f"/{Kind.TRAIN}/" in evaluation.task_id
-        if is_final_evaluation and conductor.committed.transport.holds and is_from_training_task:
+        if is_final_evaluation and self._model_format.transport.holds and is_from_training_task:
             return  # These metrics are those of the held model, and the learner was asked for the version's own.
 
         is_repeated = evaluation.task_id == learner.evaluated_task
@@ -246,33 +250,34 @@ class LearnerCalls:
         report = evaluation_report(evaluation, is_masked=conductor.machine.plan.masks_metrics and not learner.evaluator)
         if learner.evaluator:
             learner.message = ""
-            conductor.events.put(m.EvaluatorReported(learner.id, evaluation.model_version, report))
+            self._events.put(m.EvaluatorReported(learner.id, evaluation.model_version, report))
         else:
-            conductor.events.put(m.Evaluated(learner.id, evaluation.model_version, report))
+            self._events.put(m.Evaluated(learner.id, evaluation.model_version, report))
 
     def _failed(self, learner: Learner, failure: pb.TaskFailure) -> None:
         """Tell the state machine that a learner's task has failed, or that its privacy budget is spent."""
         conductor = self._conductor
         if failure.budget_spent and conductor.privacy.noise.facts.at_learners and not learner.evaluator:
             conductor.requests.budget_spent()
-            conductor.events.put(m.BudgetSpent(learner.id))
+            self._events.put(m.BudgetSpent(learner.id))
             return
 
         learner.fails(failure.message)
-        conductor.log.error("task failed: %s", failure.message, extra={"learner": learner.id, "task": failure.task_id})
+        extra = {"learner": learner.id, "task": failure.task_id}
+        conductor.runtime.log.error("task failed: %s", failure.message, extra=extra)
         try:
             task = TaskId.parse(failure.task_id)
         except ValueError:
             return
         if task.learner == learner.id:
-            conductor.events.put(m.TaskFailed(task, failure.message, failure.refused_update))
+            self._events.put(m.TaskFailed(task, failure.message, failure.refused_update))
 
     def _range_exceeded(self, learner: Learner, task_id: str) -> None:
         """Tell the state machine that an update needs masks with a wider range, which is no fault of its learner."""
         with suppress(ValueError):
             task = TaskId.parse(task_id)
             if task.learner == learner.id:
-                self._conductor.events.put(RangeExceeded(task))
+                self._events.put(RangeExceeded(task))
 
     def warn(self, learner: Learner, warnings: Sequence[pb.LearnerWarning]) -> None:
         """Record a learner's warnings. The federation ends if it has clipped values without a range in the spec."""
@@ -282,29 +287,29 @@ class LearnerCalls:
         masks = conductor.specs.in_effect().secure_aggregation
         has_clipped = any(warning.reason == WarningReason.VALUES_CLIPPED for warning in warnings)
         if has_clipped and not learner.can_widen and masks is not None and masks.clipping_range is None:
-            conductor.events.put(m.SummationFailed(RunReason.SECURE_AGGREGATION_FAILED, cannot_widen(learner.id)))
+            self._events.put(m.SummationFailed(RunReason.SECURE_AGGREGATION_FAILED, cannot_widen(learner.id)))
             return
-        conductor.monitor.reported(learner.id, warnings)
+        conductor.monitoring.monitor.reported(learner.id, warnings)
         conductor.privacy.warned({warning.reason for warning in warnings})
 
     def leave(self, learner: Learner, error: str = "", reason: int = 0, *, forget: bool = False) -> None:
         """End a learner's lease. `error` says why it cannot take part, and `reason` is a LeaveReason. With `forget`, it
         is removed from the list of learners, which would otherwise grow with a simulated population."""
-        self._conductor.connections.leave(learner, error[:MAX_ERROR_CHARACTERS], reason)
+        self._connections.leave(learner, error[:MAX_ERROR_CHARACTERS], reason)
         if forget:
             del self._conductor.registry.learners[learner.id]
 
     async def save_departures(self) -> None:
         """Store which sites have left or declined. A site says so only once, so this must precede the response."""
-        await self._conductor.background.start(self._conductor.committed.save_members())
+        await self._conductor.runtime.background.start(self._conductor.committed.membership.save_members())
 
     def continues_loading(self, learner: Learner) -> None:
         """Note that a learner has answered all queries, and goes on to prepare its data for training."""
-        self._conductor.connections.progress.joined(learner.id, self.clock())
+        self._connections.progress.joined(learner.id, self.clock())
 
     def drop(self, learner: Learner, lease: str) -> None:
         """End the lease of a learner that has lost its connection before it was ready."""
-        self._conductor.connections.drop(learner, lease)
+        self._connections.drop(learner, lease)
 
     # ---- downloads
 
@@ -314,10 +319,10 @@ class LearnerCalls:
 
         With `unrounded`, it is in full precision. Raises StateError and OSError.
         """
-        instructions = self._conductor.dispatcher.instructions
+        instructions = self._conductor.learners.dispatcher.instructions
         if not model.is_global and instructions.model_of(learner.id, model.version) != model:
             return None
-        return await self._conductor.versions.serving.model(model, unrounded=unrounded)
+        return await self._conductor.models.versions.serving.model(model, unrounded=unrounded)
 
     def held_step(self, number: int, checksum: bytes) -> HeldDownload | None:
         """Return the next download that brings a learner's copy of the model up to version `number`.
@@ -330,40 +335,39 @@ class LearnerCalls:
 
     def frozen(self, sha256: bytes) -> Download | None:
         """Return the frozen tensors, if they have this digest. Raises OSError and ValueError."""
-        committed = self._conductor.committed
-        frozen = committed.unsent.frozen
+        frozen = self._model_format.unsent.frozen
         if frozen is None or frozen.sha256 != sha256.hex():
             return None
         if sha256 not in self._frozen:  # A group's parent can replace the tensors.
-            self._frozen = {sha256: frozen_download(committed.store.frozen, frozen.nbytes)}
+            self._frozen = {sha256: frozen_download(self._conductor.committed.checkpoints.frozen_file, frozen.nbytes)}
         return self._frozen[sha256]
 
     async def published(self, learner: Learner, sha256: str) -> Download | None:
-        return await self._conductor.handover.download(learner.id, sha256)
+        return await self._conductor.outputs.handover.download(learner.id, sha256)
 
     def update(self, learner: Learner, task_id: str) -> AbstractAsyncContextManager[Download | None]:
-        return self._conductor.summation.update(learner.id, task_id)
+        return self._conductor.models.summation.update(learner.id, task_id)
 
     @property
     def newest_version(self) -> int | None:
-        latest = self._conductor.committed.latest
+        latest = self._conductor.committed.checkpoints.latest
         return None if latest is None else latest.version
 
     @property
     def max_downloads(self) -> int:
-        return self._conductor.committed.memory.downloads(self._conductor.committed.layout)
+        return self._model_format.memory.downloads(self._model_format.layout)
 
     # ---- uploads
 
     def grant_in_advance(self, task_id: str) -> bool:
         """Reserve space for the upload of a training task, if the memory budget allows that."""
-        committed = self._conductor.committed
-        assert committed.uploads is not None
-        assert committed.layout is not None
-        return self._conductor.uploads.grant_in_advance(task_id, committed.uploads, committed.layout)
+        sections, layout = self._model_format.uploads, self._model_format.layout
+        assert sections is not None
+        assert layout is not None
+        return self._uploads.grant_in_advance(task_id, sections, layout)
 
     def end_grant(self, task_id: str) -> None:
-        self._conductor.uploads.end_grant(task_id)
+        self._uploads.end_grant(task_id)
 
     def comes_too_early(self, task: TaskId) -> bool:
         """Whether the task counts in a round that has not begun yet."""
@@ -373,7 +377,7 @@ class LearnerCalls:
         """Hold an upload that comes too early. A learner that is refused pauses, and would miss a short round."""
         if self.comes_too_early(task):
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._conductor.validator.wait_for_round(task), EARLY_SECONDS)
+                await asyncio.wait_for(self._validator.wait_for_round(task), EARLY_SECONDS)
 
     def begin_upload(self, attempt: Attempt, task: TaskId, header: pb.UploadHeader) -> Arriving:
         """Begin an upload, or resume one whose earlier attempt broke. Raises NotTakenError, TooEarlyError, and OSError
@@ -384,7 +388,7 @@ class LearnerCalls:
         attempt.learner.uploaded_task = str(task)
 
         # Refuse a result that is a duplicate, too early or too late.
-        if task in conductor.validator.accepted or committed.counted.get(task.learner) == str(task):
+        if task in self._validator.accepted or committed.membership.counted.get(task.learner) == str(task):
             raise NotTakenError(pb.OUTCOME_DUPLICATE, "this task was already accepted")
         if self.comes_too_early(task):
             raise TooEarlyError("the round has not started yet; try again")
@@ -395,18 +399,18 @@ class LearnerCalls:
 
         try:
             if header.kind == pb.UPLOAD_KIND_FROZEN:
-                frozen_upload = conductor.frozen.begin(task, announced(task, header), attempt)
+                frozen_upload = conductor.models.frozen.begin(task, announced(task, header), attempt)
                 if frozen_upload is None:
                     raise NotTakenError(pb.OUTCOME_DUPLICATE, "these frozen tensors are there already")
                 return frozen_upload
-            upload = conductor.uploads.begin(task, header, committed.uploads, attempt, committed.layout)
+            upload = self._uploads.begin(task, header, self._model_format.uploads, attempt, self._model_format.layout)
         except UploadError as error:
-            conductor.validator.reject(task, str(error))
+            self._validator.reject(task, str(error))
             raise NotTakenError(pb.OUTCOME_REJECTED, str(error)) from error
 
-        if not conductor.frozen.has(upload.unsent.frozen):
+        if not conductor.models.frozen.has(upload.unsent.frozen):
             # The frozen tensors were sent to an earlier controller, and this one does not have them.
-            conductor.uploads.drop(upload)
+            self._uploads.drop(upload)
             raise TooEarlyError("the frozen tensors have to come first")
         return upload
 
@@ -426,18 +430,17 @@ class LearnerCalls:
         if upload.validation is not None:
             return False
 
-        uploads = self._conductor.uploads
         admission = upload.slot.admitted
         self.continue_upload(attempt, upload)
         while not admission.done():
             await asyncio.wait({admission}, timeout=POLL_SECONDS)
             self.continue_upload(attempt, upload)
-            if uploads.failure is not None:
-                raise uploads.failure
+            if self._uploads.failure is not None:
+                raise self._uploads.failure
         admission.result()  # This raises if the upload could not get a slot.
 
         await attempt.settled(upload)
-        uploads.end_grant(str(upload.task))
+        self._uploads.end_grant(str(upload.task))
         return True
 
     def lend(self, upload: Arriving, sections: Sequence[Buffer], *, is_sound: bool) -> bool:
@@ -449,13 +452,13 @@ class LearnerCalls:
         """
         if not isinstance(upload, Upload) or upload.task.kind is not Kind.TRAIN or len(sections) != 1:
             return False
-        return self._conductor.versions.frees_on_arrival and upload.borrow(sections[0], is_sound=is_sound)
+        return self._conductor.models.versions.frees_on_arrival and upload.borrow(sections[0], is_sound=is_sound)
 
     def continue_upload(self, attempt: Attempt, upload: Arriving) -> None:
         """Check that the upload is still needed, and extend the learner's lease. Raises NotTakenError and
         UnknownLeaseError."""
         attempt.check_not_taken_over(upload)
-        if not self._conductor.validator.is_needed(upload.task):
+        if not self._validator.is_needed(upload.task):
             raise NotTakenError(pb.OUTCOME_LATE, self._conductor.machine.why_late(upload.task))
         if attempt.learner.lease != attempt.lease:
             raise UnknownLeaseError("the lease has ended: join again")
@@ -464,17 +467,17 @@ class LearnerCalls:
     def received(self, attempt: Attempt, nbytes: int) -> None:
         """Count a chunk of an upload, which shows that its learner advances."""
         self.metrics.received(nbytes)
-        self._conductor.connections.progress.advanced(attempt.learner.id, self.clock())
+        self._connections.progress.advanced(attempt.learner.id, self.clock())
 
     async def finish_upload(self, upload: Arriving) -> tuple[pb.Outcome.ValueType, str]:
         """Validate an upload whose data have all been stored, and return the outcome and the text for the receipt.
         Raises OSError, and FrameError if a chunk could not be stored and the caller has not called `upload.finish`."""
         if isinstance(upload, Upload):
             upload.check_stored()
-            return await self._conductor.validator.validate(upload)
-        if (flaw := await self._conductor.frozen.finish(upload)) is None:
+            return await self._validator.validate(upload)
+        if (flaw := await self._conductor.models.frozen.finish(upload)) is None:
             return pb.OUTCOME_ACCEPTED, ""
-        self._conductor.validator.reject(upload.task, flaw)
+        self._validator.reject(upload.task, flaw)
         return pb.OUTCOME_REJECTED, flaw
 
     def end_upload(self, attempt: Attempt, upload: Arriving) -> None:
@@ -482,7 +485,7 @@ class LearnerCalls:
         if isinstance(upload, FrozenUpload) or upload.stream is not attempt:
             return
         if upload.validation is None:
-            self._conductor.uploads.leave_to_be_resumed(upload)
+            self._uploads.leave_to_be_resumed(upload)
         upload.stream = None
-        if not self._conductor.validator.is_needed(upload.task):
-            self._conductor.uploads.drop(upload)
+        if not self._validator.is_needed(upload.task):
+            self._uploads.drop(upload)

@@ -48,6 +48,10 @@ from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, OfferedMetrics
 from metisfl_controller.rounds.values.validation import ValidationOffer, combined_offer
 from metisfl_controller.rounds.values.votes import Vote
+from metisfl_controller.state.parts.evaluations import Evaluations
+from metisfl_controller.state.parts.results import Results
+from metisfl_controller.state.parts.store_thread import StoreThread
+from metisfl_controller.state.warnings import WarningList
 
 _MAX_ATTEMPTS = 3
 _POLL_SECONDS = 0.25
@@ -114,14 +118,27 @@ class _TaskStreams(SumStreams):
 class MaskedMetrics:
     """Executes the command SumMetrics."""
 
-    def __init__(self, machine: Machine, connections: Connections, tables: TableWork, background: Background) -> None:
+    def __init__(
+        self,
+        *,
+        machine: Machine,
+        connections: Connections,
+        tables: TableWork,
+        store_thread: StoreThread,
+        evaluations: Evaluations,
+        results: Results,
+        warnings: WarningList,
+        background: Background,
+    ) -> None:
         self._machine = machine
         self._connections = connections
         self._tables = tables
         self._background = background
-        self._warnings = connections.committed.warnings
+        self._store_thread = store_thread
+        self._results = results
+        self._warnings = warnings
         self._streams = _TaskStreams(connections)
-        self._ballots = Ballots(machine, connections.committed)
+        self._ballots = Ballots(machine, store_thread, evaluations, results)
         self._summing: asyncio.Task[None] | None = None
 
     def observe(self, event: m.Event) -> None:
@@ -147,8 +164,7 @@ class MaskedMetrics:
     async def complete_details(self, version: int, spec: FederationSpec) -> None:
         """Store the masked total of the counts that sites have kept back from the result `version`, or why there is
         none. This waits for no absent site."""
-        committed = self._connections.committed
-        details = await committed.in_store(partial(committed.store.history.details, version, MetricSource.LEARNERS))
+        details = await self._store_thread.read(lambda history: history.details(version, MetricSource.LEARNERS))
         if details is None or details.is_complete:
             return
         sites = details.sites
@@ -160,7 +176,7 @@ class MaskedMetrics:
         else:
             min_count = max(self._tables.min_count, details.min_count)
             completed = details.with_total(self._report(question, metrics, sites, min_count))
-        await committed.in_store(lambda: committed.store.record_details(version, completed))
+        await self._store_thread.run(lambda store: store.record_details(version, completed))
 
     async def total_of_result[Answer](
         self, version: int, spec: FederationSpec, sites: Set[str], question: _Question[Answer]
@@ -201,7 +217,6 @@ class MaskedMetrics:
 
     def _warn_of_gaps(self, version: int, choice: TotalChoice, *, has_vote: bool) -> None:
         """Name the sites that the metrics lack, and those because of which the last version cannot be compared."""
-        committed = self._connections.committed
         if version != self._machine.version and self._machine.phase is Phase.EVALUATING:
             return  # An earlier version was evaluated again, and the later ones say what is missing.
 
@@ -215,7 +230,7 @@ class MaskedMetrics:
 
         for site in (*choice.sites, *choice.absent):
             self._warnings.withdraw(WarningReason.BEST_VERSION_MISSING, site)
-        if self._machine.phase is Phase.EVALUATING and committed.best is not None and not has_vote:
+        if self._machine.phase is Phase.EVALUATING and self._results.best is not None and not has_vote:
             for site in sorted(choice.absent):
                 if site != REMOVED_SITE and self._machine.plan.may_return(site):
                     message = _LAST_VERSIONS_UNJUDGED.format("was absent", f"wait until it is back, or {_ALLOW_VOTES}")

@@ -15,7 +15,7 @@ from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import CLASSES
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.values.evaluation import Total, noisy_counts
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.warnings import WarningList
 
 type VersionTotals = Mapping[MetricSource, tuple[int, Mapping[str, Total]]]
 """For each source, a version that it has evaluated, and the totals of that version's pooled metrics."""
@@ -26,15 +26,17 @@ _THRESHOLDS = (0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 0.7, 0.9)
 
 def pooled_figures(conductor: Conductor, versions: VersionTotals) -> dict[str, Any]:
     """Return the matrices and curves of these versions, as fields of `FederationDocument` or `ResultDocument`."""
-    committed = conductor.committed
+    classes = conductor.committed.model_format.input_names.names(CLASSES)
     table = conductor.federation.spec.table
-    named_matrices = [_with_classes(matrix, committed) for matrix in _confusion_matrices(versions)]
+    named_matrices = [_with_classes(matrix, classes) for matrix in _confusion_matrices(versions)]
     matrices, partial_matrices = _without_small_cells(named_matrices, _min_count(conductor))
     return {
         "confusion_matrices": matrices,
         "partial_confusion_matrices": partial_matrices,
         "roc_curves": _roc_curves(versions, _min_count(conductor)),
-        "calibration_curves": _calibration_curves(versions, committed, table.min_count if table else 1),
+        "calibration_curves": _calibration_curves(
+            versions, conductor.committed.warnings, table.min_count if table else 1
+        ),
     }
 
 
@@ -69,10 +71,9 @@ def _confusion_matrices(versions: VersionTotals) -> list[ConfusionMatrix]:
     return matrices
 
 
-def _with_classes(matrix: ConfusionMatrix, committed: CommittedState) -> ConfusionMatrix:
+def _with_classes(matrix: ConfusionMatrix, names: tuple[str, ...]) -> ConfusionMatrix:
     """Add the names of the classes to a matrix. A model can have other outputs than its data has classes. The names are
     then left out."""
-    names = committed.input_names.names(CLASSES)
     return matrix.model_copy(update={"classes": list(names)}) if len(names) == len(matrix.counts) else matrix
 
 
@@ -128,10 +129,10 @@ def threshold_metrics(histograms: Sums, min_count: int) -> Iterator[ThresholdMet
             )
 
 
-def _calibration_curves(versions: VersionTotals, committed: CommittedState, min_count: int) -> list[CalibrationCurve]:
+def _calibration_curves(versions: VersionTotals, warnings: WarningList, min_count: int) -> list[CalibrationCurve]:
     """Return a calibration curve for each source of metrics and each label that has examples."""
     # A site's policy may have its own minCount, of which only the warning tells.
-    merged = min_count > 1 or any(warning.reason == WarningReason.CALIBRATION_MERGED for warning in committed.warnings)
+    merged = min_count > 1 or any(warning.reason == WarningReason.CALIBRATION_MERGED for warning in warnings)
 
     curves = []
     for source, version, total in _totals_with(versions, CALIBRATION):

@@ -5,26 +5,29 @@ from metisfl_controller.conductor.summation.masked import stored_progress
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.history import HistoryReader
+from metisfl_controller.state.parts.store_thread import StoreThread
 
 
 async def load(committed: CommittedState, protocol: ProtocolSpec) -> Resumed:
     """Read the stored state into `committed`, and return what the state machine continues from. Raises StateError."""
     snapshot = await committed.load()
+    store_thread = committed.store_thread
     version = snapshot.latest.version if snapshot.latest else None
     return Resumed(
         version=version,
         started_at=snapshot.started_at,
-        active_seconds=await committed.in_store(committed.store.history.active_seconds),
+        active_seconds=await store_thread.read(HistoryReader.active_seconds),
         ended=snapshot.outcome is not None,
-        observed=committed.observed,
-        learners=committed.learners,
-        summation=None if snapshot.outcome else await stored_progress(committed),
-        counted=await _counted_tasks(committed, protocol, version),
-        stage=committed.store.stage,
+        observed=committed.evaluations.observed,
+        learners=committed.membership.histories,
+        summation=None if snapshot.outcome else await stored_progress(store_thread),
+        counted=await _counted_tasks(store_thread, protocol, version),
+        stage=committed.found.stage,
     )
 
 
-async def _counted_tasks(committed: CommittedState, protocol: ProtocolSpec, version: int | None) -> frozenset[TaskId]:
+async def _counted_tasks(store_thread: StoreThread, protocol: ProtocolSpec, version: int | None) -> frozenset[TaskId]:
     """Return the tasks whose results are already in a version up to `version`, and which a learner may offer again.
 
     The result is empty unless the protocol is Asynchronous.
@@ -33,5 +36,5 @@ async def _counted_tasks(committed: CommittedState, protocol: ProtocolSpec, vers
         return frozenset()
     max_staleness = protocol.asynchronous_or_default.max_staleness
     after_version = 0 if max_staleness is None else version - max_staleness
-    task_ids = await committed.in_store(lambda: committed.store.history.tasks_after(after_version))
+    task_ids = await store_thread.read(lambda history: history.tasks_after(after_version))
     return frozenset(map(TaskId.parse, task_ids))

@@ -21,25 +21,27 @@ from metisfl_controller.rounds.training.synchronous.restarted import RestartedTr
 from metisfl_controller.rounds.training.synchronous.sampled import SampledTraining
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
 
+type SummationFactory = Callable[[Versions, Connections], Summation]
+
 
 def training_and_summation(
-    spec: FederationSpec, connections: Connections, background: Background, privacy: PrivacyAccount
-) -> tuple[type[RoundTraining], Callable[[Versions], Summation]]:
+    spec: FederationSpec, background: Background, privacy: PrivacyAccount
+) -> tuple[type[RoundTraining], SummationFactory]:
     """Return the training class that decides a round's steps, and a factory of the summation that executes them.
 
     If the spec's kind of noise has an entry in the table, that takes precedence over the entry of its scheme.
     """
     steps = privacy.shared
-    table: dict[Scheme | Noise, tuple[type[RoundTraining], Callable[[Versions], Summation]]] = {
-        Scheme.CLEAR: (RoundTraining, lambda _: Summation()),
+    table: dict[Scheme | Noise, tuple[type[RoundTraining], SummationFactory]] = {
+        Scheme.CLEAR: (RoundTraining, lambda *_: Summation()),
         Scheme.MASKS: (
             MaskedTraining,
-            lambda versions: MaskedSummation(spec, versions, connections, background, steps),
+            lambda versions, connections: MaskedSummation(spec, versions, connections, background, steps),
         ),
-        Scheme.SWARM: (SwarmTraining, lambda versions: SwarmSummation(versions, connections)),
-        Scheme.CKKS: (RoundTraining, lambda _: CkksSummation()),
-        Noise.CONTROLLER: (SampledTraining, lambda _: NoisySummation(privacy)),
+        Scheme.SWARM: (SwarmTraining, SwarmSummation),
+        Scheme.CKKS: (RoundTraining, lambda *_: CkksSummation()),
+        Noise.CONTROLLER: (SampledTraining, lambda *_: NoisySummation(privacy)),
     }
     if steps is not None:  # Only simulations share the noise without masks.
-        table[Scheme.CLEAR] = RestartedTraining, lambda versions: RestartedSummation(versions, steps)
+        table[Scheme.CLEAR] = RestartedTraining, lambda versions, _: RestartedSummation(versions, steps)
     return table.get(spec.noise) or table[spec.scheme]

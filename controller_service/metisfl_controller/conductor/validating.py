@@ -29,25 +29,29 @@ from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES
 from metisfl.wire.masked_validation import ValidationQuestion
 from metisfl_controller.conductor.masked_metrics import MaskedMetrics, NoTotalError
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.history import HistoryReader
+from metisfl_controller.state.parts.model_format import ModelFormat
+from metisfl_controller.state.parts.store_thread import StoreThread
+from metisfl_controller.state.store import Store
 from metisfl_controller.state.validations import ValidationParts
 from metisfl_reports.validation.building import site_rows, validation_of
 from metisfl_reports.validation.subgroups import Values, merged_by_persons, merged_by_sites
 
 
-async def validate_result(version: int, spec: FederationSpec, committed: CommittedState, masked: MaskedMetrics) -> None:
+async def validate_result(
+    version: int, spec: FederationSpec, store_thread: StoreThread, model_format: ModelFormat, masked: MaskedMetrics
+) -> None:
     """Store the validations of the result `version` by learners and by evaluators. A private study has none."""
     if spec.differential_privacy is not None:
         return
-    history = committed.store.history
-    earlier = await committed.in_store(partial(history.validations, version))
+    earlier = await store_thread.read(lambda history: history.validations(version))
     finished = {document.source for document in earlier if document.overall}
     for source in MetricSource:
-        parts = await committed.in_store(partial(history.validation_parts, version, source))
+        parts = await store_thread.read(partial(HistoryReader.validation_parts, version=version, source=source))
         if parts is not None and source not in finished:
             validation = _Validation(version, source, spec, parts, masked)
-            document = await validation.document(committed.input_names.names(CLASSES))
-            await committed.in_store(partial(committed.store.record_validation, version, document))
+            document = await validation.document(model_format.input_names.names(CLASSES))
+            await store_thread.run(partial(Store.record_validation, version=version, document=document))
 
 
 @dataclass

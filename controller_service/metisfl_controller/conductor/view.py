@@ -56,6 +56,7 @@ from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.export import Export, export, plan_of
 from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.members import Member
+from metisfl_controller.state.parts.evaluations import Evaluations
 from metisfl_controller.state.records import LearnerEvaluation, Outcome, RoundRecord, StoredVersion
 from metisfl_controller.state.registry import Learner
 from metisfl_reports.validation.building import with_intervals
@@ -88,7 +89,7 @@ class ConductorView:
     def __init__(self, conductor: Conductor) -> None:
         self._conductor = conductor
         self._committed = conductor.committed
-        self.clock = conductor.clock
+        self.clock = conductor.runtime.clock
         self.incarnation = conductor.committed.incarnation
 
     @property
@@ -114,11 +115,11 @@ class ConductorView:
 
     @property
     def outcome(self) -> Outcome | None:
-        return self._committed.outcome
+        return self._committed.results.outcome
 
     @property
     def result(self) -> StoredVersion | None:
-        return self._committed.result
+        return self._committed.results.result
 
     @property
     def possible_actions(self) -> list[Action]:
@@ -141,20 +142,20 @@ class ConductorView:
         evaluators first, and then those that have contributed most."""
         listed = None
         if most_listed is not None:
-            contributions = self._committed.contributions
+            contributions = self._committed.membership.contributions
             listed = sorted(
                 self._conductor.registry.learners.values(),
                 key=lambda learner: (not learner.evaluator, -contributions.get(learner.id, 0)),
             )[:most_listed]
-        return _federation_document(self._conductor, await self._committed.published(), listed)
+        return _federation_document(self._conductor, await self._committed.results.published(), listed)
 
     async def read[T](self, query: Callable[[HistoryReader], T]) -> T:
         """Run a query of the history in the store's thread."""
-        return await self._committed.in_store(lambda: query(self._committed.store.history))
+        return await self._committed.store_thread.read(query)
 
     async def rounds(self, after: int = 0, limit: int | None = None) -> list[RoundDocument]:
         records = await self.read(lambda history: history.rounds(after, limit))
-        return [_round_document(record, self._committed) for record in records]
+        return [_round_document(record, self._committed.evaluations) for record in records]
 
     async def evaluations(self, since: int, limit: int) -> list[EvaluationDocument]:
         spec = self.federation.spec
@@ -170,26 +171,26 @@ class ConductorView:
                 activity=change.activity,
                 started_at=datetime.fromtimestamp(change.started_at, UTC),
             )
-            for change in self._conductor.connections.activities.after(after, limit)
+            for change in self._conductor.learners.connections.activities.after(after, limit)
         ]
 
     async def models(self) -> list[ModelDocument]:
         stored_versions = await self.read(HistoryReader.stored)
         committed = self._committed
-        published = committed.outcome.published_version if committed.outcome else None
+        published = committed.results.outcome.published_version if committed.results.outcome else None
         return [
             ModelDocument(
                 version=version.version,
                 sha256=version.published.sha256,
                 bytes=version.published.bytes,
                 created_at=datetime.fromtimestamp(version.created_at, UTC),
-                metrics=_values(committed.version_metrics, version.version),
-                evaluator_metrics=_values(committed.evaluator_metrics, version.version),
+                metrics=_values(committed.evaluations.version_metrics, version.version),
+                evaluator_metrics=_values(committed.evaluations.evaluator_metrics, version.version),
                 published=version.version == published,
-                encrypted=committed.transport.of_version(version.version).scheme.facts.encrypted,
+                encrypted=committed.model_format.transport.of_version(version.version).scheme.facts.encrypted,
                 named_models=[
                     NamedModel(name=name, sha256=model.published.sha256, bytes=model.published.bytes)
-                    for name, model in committed.store.named_models.of(version.version).items()
+                    for name, model in committed.checkpoints.named_models(version.version).items()
                 ]
                 or None,
             )
@@ -197,7 +198,7 @@ class ConductorView:
         ]
 
     async def updates(self) -> list[UpdateDocument]:
-        writer = self._conductor.versions.update_writer
+        writer = self._conductor.models.versions.update_writer
         return [
             UpdateDocument(
                 learner=update.learner,
@@ -210,30 +211,30 @@ class ConductorView:
         ]
 
     async def best(self) -> BestVersion | None:
-        return await self._committed.in_store(self._committed.store.best)
+        return await self._committed.store_thread.run(lambda store: store.best())
 
     def models_of(self, version: StoredVersion) -> Mapping[str, StoredVersion]:
-        return self._committed.store.models_of(version)
+        return self._committed.checkpoints.models_of(version)
 
     def model_file(self, version: StoredVersion) -> Path | BinaryIO:
         """See `Store.published`. This blocks."""
-        return self._committed.store.published(version)
+        return self._committed.checkpoints.published(version)
 
     async def archive(self) -> Export:
         configuration = self._conductor.specs.configuration
-        plan = plan_of(configuration.plan, configuration.federation.spec, self._committed.learners)
+        plan = plan_of(configuration.plan, configuration.federation.spec, self._committed.membership.histories)
         name = self.federation.metadata.name
-        return await self._committed.in_store(lambda: export(self._committed.store, name, self._conductor.uid, plan))
+        return await self._committed.store_thread.run(lambda store: export(store, name, self._conductor.uid, plan))
 
 
 def _federation_document(
     conductor: Conductor, published_version: StoredVersion | None, listed: Iterable[Learner] | None
 ) -> FederationDocument:
-    result_account = conductor.monitor.account(conductor.machine.plan)
+    result_account = conductor.monitoring.monitor.account(conductor.machine.plan)
     account = result_account
-    if conductor.committed.outcome is None and conductor.committed.best is not None:
+    if conductor.committed.results.outcome is None and conductor.committed.results.best is not None:
         # While the run goes on, the table of learners shows who takes part now.
-        account = conductor.monitor.account(conductor.machine.plan, of_result=False)
+        account = conductor.monitoring.monitor.account(conductor.machine.plan, of_result=False)
     accounts = _Accounts(account, result_account)
     has_all_learners = listed is None
     not_returned = _not_returned(conductor, accounts) if listed is None else []
@@ -244,14 +245,15 @@ def _federation_document(
     machine = conductor.machine
     committed = conductor.committed
     spec = conductor.federation.spec
-    outcome = committed.outcome
+    results, evaluations, latest = committed.results, committed.evaluations, committed.checkpoints.latest
+    outcome = results.outcome
     published = outcome.published_version if outcome else None
-    committed_rounds = committed.latest.version if committed.latest else 0
+    committed_rounds = latest.version if latest else 0
     state, reason, message = _state(conductor)
-    compiling = conductor.compilation.progress
+    compiling = conductor.models.compilation.progress
     awaited = machine.awaited
-    inactive_seconds = machine.inactive_seconds(outcome.completed_at if outcome else conductor.clock())
-    named_models = committed.store.named_models.of(committed.result.version) if committed.result else {}
+    inactive_seconds = machine.inactive_seconds(outcome.completed_at if outcome else conductor.runtime.clock())
+    named_models = committed.checkpoints.named_models(results.result.version) if results.result else {}
     document = FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,
@@ -270,23 +272,23 @@ def _federation_document(
         desired_learners=conductor.registry.desired,
         evaluators=_evaluators(conductor, learners) + earlier_evaluators,
         desired_evaluators=conductor.registry.desired_evaluators,
-        metrics=_newest(committed.version_metrics, published),
-        evaluator_metrics=_newest(committed.evaluator_metrics, published),
-        **pooled_figures(conductor, committed.totals),
+        metrics=_newest(evaluations.version_metrics, published),
+        evaluator_metrics=_newest(evaluations.evaluator_metrics, published),
+        **pooled_figures(conductor, evaluations.totals),
         result=_result(conductor),
-        global_model=_global_model(published_version or committed.latest),
-        best=committed.best,
-        has_personal_tensors=committed.has_personal_tensors,
+        global_model=_global_model(published_version or latest),
+        best=results.best,
+        has_personal_tensors=results.has_personal_tensors,
         named_models=list(named_models) or None,
-        compared_names=_compared_names(conductor) if committed.latest else None,
+        compared_names=_compared_names(conductor) if latest else None,
         compiling=KernelProgress(ready=compiling.ready, needed=compiling.needed) if compiling else None,
-        output=conductor.delivery.document,
+        output=conductor.outputs.delivery.document,
         privacy=conductor.privacy.document,
         codec=spec.transport.codec,
-        bytes_sent=conductor.metrics.bytes_sent,
-        bytes_received=conductor.metrics.bytes_received,
+        bytes_sent=conductor.runtime.metrics.bytes_sent,
+        bytes_received=conductor.runtime.metrics.bytes_received,
         warnings=list(committed.warnings),
-        notes=conductor.connections.notes,
+        notes=conductor.learners.connections.notes,
         not_joined=_not_joined(conductor, account),
         awaited=list(filter(machine.plan.is_site, awaited)),
         waiting_for=list(awaited),
@@ -302,7 +304,7 @@ def _federation_document(
         caveats += pooling_caveats(spec)
     caveats += _mean_caveats(conductor)
     if document.result_version:
-        _, totals = committed.result_totals(document.result_version).get(MetricSource.LEARNERS, (0, {}))
+        _, totals = results.result_totals(document.result_version).get(MetricSource.LEARNERS, (0, {}))
         caveats += event_caveats(noisy_counts(totals))
     caveats += fault_caveats(spec.accept, document.warnings)
     return document.model_copy(update={"caveats": caveats})
@@ -311,7 +313,7 @@ def _federation_document(
 def _mean_caveats(conductor: Conductor) -> list[Caveat]:
     """Return the caveat of a result whose metrics lack a total of the counts that sites have kept back."""
     caveats = []
-    for source, details in conductor.committed.result_details.items():
+    for source, details in conductor.committed.results.result_details.items():
         lacking = set(details.names).difference(details.totals, details.metrics)
         caveats += mean_caveats(lacking, details.problem, source)
     return caveats
@@ -321,7 +323,7 @@ def _compared_names(conductor: Conductor) -> list[ComparedNames]:
     """Return the federation's lists of input names, each with the learners for which it could not be compared."""
     learners = conductor.registry.learners.values()
     compared = []
-    for kind, names in conductor.committed.input_names.lists.items():
+    for kind, names in conductor.committed.model_format.input_names.lists.items():
         unchecked = by_number(
             learner.id
             for learner in learners
@@ -336,12 +338,13 @@ def _compared_names(conductor: Conductor) -> list[ComparedNames]:
 def _result(conductor: Conductor) -> ResultDocument | None:
     """Describe the run's result. Returns None while that is only the newest version, which is not evaluated yet."""
     committed = conductor.committed
-    result = committed.result
-    if result is None or not (result is committed.best_version or committed.published_version):
+    results = committed.results
+    result = results.result
+    if result is None or not (result is results.best_version or results.published_version):
         return None
-    validations = committed.result_validations
-    metrics = _values({result.version: committed.result_metrics(result.version)}, result.version)
-    evaluator_metrics = _values(committed.evaluator_metrics, result.version)
+    validations = results.result_validations
+    metrics = _values({result.version: results.result_metrics(result.version)}, result.version)
+    evaluator_metrics = _values(committed.evaluations.evaluator_metrics, result.version)
     return ResultDocument(
         version=result.version,
         sha256=result.published.sha256,
@@ -349,8 +352,8 @@ def _result(conductor: Conductor) -> ResultDocument | None:
         metrics=with_intervals(metrics, validations, MetricSource.LEARNERS),
         evaluator_metrics=with_intervals(evaluator_metrics, validations, MetricSource.EVALUATORS),
         validations=validations,
-        **pooled_figures(conductor, committed.result_totals(result.version)),
-        named_models=list(committed.store.named_models.of(result.version)) or None,
+        **pooled_figures(conductor, results.result_totals(result.version)),
+        named_models=list(committed.checkpoints.named_models(result.version)) or None,
     )
 
 
@@ -365,7 +368,7 @@ def _state(conductor: Conductor) -> _State:
     """Return the state of the federation, its reason, and a message for users."""
     if conductor.ending.is_delivering and (message := _what_is_delivered(conductor)):
         return FederationState.DELIVERING, RunReason.DELIVERING_MODEL, message
-    outcome = conductor.committed.outcome
+    outcome = conductor.committed.results.outcome
     if outcome is not None:
         return FederationState(outcome.state), outcome.reason, outcome.message
     return _state_outside_training(conductor) or _state_of_training(conductor)
@@ -373,11 +376,11 @@ def _state(conductor: Conductor) -> _State:
 
 def _what_is_delivered(conductor: Conductor) -> str:
     """Say what a run that has ended is still delivering; empty if there is nothing to say."""
-    if sites := conductor.handover.awaited:
+    if sites := conductor.outputs.handover.awaited:
         return f"the final model is being sent to {listed(sites, _MAX_NAMES)}"
-    if conductor.committed.outcome is None:
+    if conductor.committed.results.outcome is None:
         return ""
-    if (output := conductor.delivery.document) is not None:
+    if (output := conductor.outputs.delivery.document) is not None:
         return f"the final model is being copied to {output.url}"
     if conductor.specs.latest().tracking is not None:
         return "the last metrics are being sent to spec.tracking"
@@ -424,7 +427,7 @@ def _state_of_delayed_round(conductor: Conductor, status: RoundStatus) -> _State
         state, reason, message = _waiting(conductor, f"{spec.protocol.type.unit} {status.number} is on hold")
         least = max(machine.plan.min_updates, spec.selection.min_learners or 1)
         return state, reason, message + quorum_advice(len(machine.ready), quorum=status.quorum, least=least)
-    if machine.phase is Phase.CLOSING and conductor.committed.transport.scheme.facts.learners_merge:
+    if machine.phase is Phase.CLOSING and conductor.committed.model_format.transport.scheme.facts.learners_merge:
         who = f"{status.merger} is merging" if status.merger else "waiting for a learner that may merge"
         return FederationState.TRAINING, "", f"round {status.number}: {who}"
     if conductor.privacy.noise.facts.secret_participants:
@@ -449,10 +452,11 @@ def _waiting(conductor: Conductor, why: str) -> _State:
 
 def _wait(conductor: Conductor) -> str:
     """Return a remark on the absent learners that the run waits for, to append to a message."""
-    members = conductor.committed.members
+    members = conductor.committed.membership.members
     expected = [name for name in conductor.machine.awaited if not members.get(name).has_left]
     is_restarted = conductor.committed.incarnation > 1
-    return conductor.wait.text(expected, conductor.machine.plan, conductor.clock(), is_restarted=is_restarted)
+    now = conductor.runtime.clock()
+    return conductor.monitoring.wait.text(expected, conductor.machine.plan, now, is_restarted=is_restarted)
 
 
 def _away(conductor: Conductor) -> str:
@@ -463,7 +467,7 @@ def _away(conductor: Conductor) -> str:
         for learner in conductor.registry.learners.values()
         if learner.group in external_groups and learner.departure in _DECISIONS
     }
-    members = conductor.committed.members
+    members = conductor.committed.membership.members
     decisions |= {name: _departure(members.get(name)) for name in members.departed}
     away = [f"{name} has {decision.lower()}" for name, decision in sorted(decisions.items())]
     if not away:
@@ -473,7 +477,7 @@ def _away(conductor: Conductor) -> str:
 
 def _absent_sites(conductor: Conductor) -> dict[str, datetime]:
     plan = conductor.machine.plan
-    members = conductor.committed.members.known if plan.external_groups else {}
+    members = conductor.committed.membership.members.known if plan.external_groups else {}
     return {
         name: datetime.fromtimestamp(member.away_since, UTC)
         for name, member in members.items()
@@ -492,12 +496,12 @@ def _not_joined(conductor: Conductor, account: Account | None) -> list[str]:
     if not external_groups:
         return []
     # The registry starts empty after a restart, so only the account knows the sites that have joined earlier.
-    earlier_learners = {*(account.entries if account else ()), *conductor.committed.members.departed}
+    earlier_learners = {*(account.entries if account else ()), *conductor.committed.membership.members.departed}
     seen_groups = {group_of(name) for name in (*earlier_learners, *registry.learners, *registry.refusals)}
     return [name for name in external_groups if name not in seen_groups]
 
 
-def _round_document(record: RoundRecord, committed: CommittedState) -> RoundDocument:
+def _round_document(record: RoundRecord, evaluations: Evaluations) -> RoundDocument:
     return RoundDocument(
         number=record.number,
         version=record.version,
@@ -516,8 +520,8 @@ def _round_document(record: RoundRecord, committed: CommittedState) -> RoundDocu
             "commit": record.commit_seconds,
         },
         train_metrics={name: mean.value for name, mean in record.training_means.items()},
-        metrics=_values(committed.version_metrics, record.version),
-        evaluator_metrics=_values(committed.evaluator_metrics, record.version),
+        metrics=_values(evaluations.version_metrics, record.version),
+        evaluator_metrics=_values(evaluations.evaluator_metrics, record.version),
         bytes_received=record.bytes_received,
         bytes_sent=record.bytes_sent,
     )
@@ -547,7 +551,7 @@ def evaluation_document(evaluation: LearnerEvaluation) -> EvaluationDocument:
 
 
 def _round_progress(status: RoundStatus, conductor: Conductor) -> RoundProgress:
-    secret = conductor.metrics.secret_rounds
+    secret = conductor.runtime.metrics.secret_rounds
     return RoundProgress(
         number=status.number,
         attempt=status.attempt,
@@ -563,7 +567,7 @@ def _round_progress(status: RoundStatus, conductor: Conductor) -> RoundProgress:
 def _learners(conductor: Conductor, listed: list[Learner], accounts: _Accounts) -> list[LearnerDocument]:
     """Return documents for the training learners among `listed`, followed by those of refused learners."""
     account = accounts.shown
-    contributions = conductor.committed.contributions
+    contributions = conductor.committed.membership.contributions
     # An aggregator sees from the examples of its group's learners which of them are ready.
     account_entries = account.entries if account and conductor.federation.spec.parent is None else {}
 
@@ -590,18 +594,18 @@ def _not_returned(conductor: Conductor, accounts: _Accounts) -> list[LearnerDocu
     committed = conductor.committed
     entries = account.entries if account else {}
     registry = conductor.registry
-    has_ended = committed.outcome is not None
+    has_ended = committed.results.outcome is not None
     documents = []
     for name in by_number(
-        {*entries, *committed.members.departed} - registry.learners.keys() - registry.refusals.keys()
+        {*entries, *committed.membership.members.departed} - registry.learners.keys() - registry.refusals.keys()
     ):
         group = group_of(name)
-        member = committed.members.get(name)
+        member = committed.membership.members.get(name)
         is_gone = has_ended or not conductor.machine.plan.is_member(name)
         has_left = is_gone or member.has_left
         if (is_gone and name in entries) or group in conductor.machine.plan.external_groups:
             examples = entries[name].examples if name in entries else member.examples
-            counts = {"train_examples": examples, **committed.data_sizes.fields(name)}
+            counts = {"train_examples": examples, **committed.membership.data_sizes.fields(name)}
             documents.append(
                 LearnerDocument(
                     id=name,
@@ -609,8 +613,8 @@ def _not_returned(conductor: Conductor, accounts: _Accounts) -> list[LearnerDocu
                     connected=False,
                     activity="Left" if has_left else "Lost",
                     state=_departure(member) if has_left else "",
-                    code_sha256=committed.code.latest(name),
-                    contributions=committed.contributions.get(name, 0),
+                    code_sha256=committed.membership.code.latest(name),
+                    contributions=committed.membership.contributions.get(name, 0),
                     **counts,
                     **_shares(committed, accounts, name),
                 )
@@ -622,13 +626,14 @@ def _shares(committed: CommittedState, accounts: _Accounts, learner: str) -> dic
     account, result = accounts
     if account is None or result is None or (entry := account.entries.get(learner)) is None:
         return {}
-    is_earlier = committed.latest is not None and result.version < committed.latest.version
+    latest = committed.checkpoints.latest
+    is_earlier = latest is not None and result.version < latest.version
     return {
         "example_share": account.example_share(learner),
         "weight_share": entry.weight_share,
         "last_version": entry.last_version,
         "result_rounds": result.entries[learner].rounds if is_earlier else None,
-        "result_code_sha256": committed.code.in_round(learner, result.version) if is_earlier else None,
+        "result_code_sha256": committed.membership.code.in_round(learner, result.version) if is_earlier else None,
     }
 
 
@@ -643,13 +648,14 @@ def _evaluators(conductor: Conductor, listed: list[Learner]) -> list[EvaluatorDo
     for learner in listed:
         if not learner.evaluator:
             continue
-        documents.append(EvaluatorDocument(**_seen(conductor, learner), **_evaluated(conductor.committed, learner.id)))
+        evaluated = _evaluated(conductor.committed.evaluations, learner.id)
+        documents.append(EvaluatorDocument(**_seen(conductor, learner), **evaluated))
     return documents + [EvaluatorDocument(**refusal) for refusal in _refusals(conductor, evaluators=True)]
 
 
-def _evaluated(committed: CommittedState, evaluator: str) -> dict[str, Any]:
+def _evaluated(evaluations: Evaluations, evaluator: str) -> dict[str, Any]:
     """Return the fields of an evaluator's document that say which versions it has evaluated in the whole run."""
-    if not (versions := committed.evaluators.get(evaluator)):
+    if not (versions := evaluations.evaluators.get(evaluator)):
         return {}
     newest = max(versions)
     return {"version": newest, "evaluations": len(versions), "missed": newest + 1 - len(versions)}
@@ -658,17 +664,17 @@ def _evaluated(committed: CommittedState, evaluator: str) -> dict[str, Any]:
 def _earlier_evaluators(conductor: Conductor) -> list[EvaluatorDocument]:
     """Return documents for the evaluators in the history, if this controller has started after the run's end."""
     committed = conductor.committed
-    if committed.outcome is None:
+    if committed.results.outcome is None:
         return []
     registry = conductor.registry
-    known = {*committed.data_sizes.known, *committed.evaluators}
+    known = {*committed.membership.data_sizes.known, *committed.evaluations.evaluators}
     documents = []
     for name in by_number(known - registry.learners.keys() - registry.refusals.keys()):
         if (group := group_of(name)) in registry.evaluators:
             fields: dict[str, Any] = {"connected": False, "activity": "Left", "state": LearnerState.LEFT}
-            if examples := committed.evaluators.get(name):
+            if examples := committed.evaluations.evaluators.get(name):
                 fields["test_examples"] = examples[max(examples)]
-            fields |= committed.data_sizes.fields(name) | _evaluated(committed, name)
+            fields |= committed.membership.data_sizes.fields(name) | _evaluated(committed.evaluations, name)
             documents.append(EvaluatorDocument(id=name, group=group, **fields))
     return documents
 
@@ -676,7 +682,7 @@ def _earlier_evaluators(conductor: Conductor) -> list[EvaluatorDocument]:
 def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
     """Return the fields that the documents of learners and of evaluators have in common."""
     sums = conductor.tables.sums
-    connected = conductor.connections.is_connected(learner) or (
+    connected = conductor.learners.connections.is_connected(learner) or (
         sums is not None and bool(learner.lease) and learner.id in sums.rounds.streams.open
     )
 
@@ -698,14 +704,14 @@ def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
         "state": _state_of(
             conductor, learner, connected=connected, failed=bool(learner.message) and not hides_participation
         ),
-        "code_sha256": conductor.committed.code.latest(learner.id),
+        "code_sha256": conductor.committed.membership.code.latest(learner.id),
         "progress": learner.progress,
-        "work": conductor.long_work.document(learner.id),
+        "work": conductor.monitoring.long_work.document(learner.id),
         "message": "" if hides_participation else message,
         "train_examples": learner.train_examples,
         "test_examples": learner.test_examples,
         "last_seen": None if hides_participation else _time(learner.last_seen),
-        **conductor.committed.data_sizes.fields(learner.id),
+        **conductor.committed.membership.data_sizes.fields(learner.id),
     }
 
 
@@ -719,7 +725,7 @@ def _state_of(conductor: Conductor, learner: Learner, *, connected: bool, failed
     if not connected:
         if not learner.ready:
             return LearnerState.PREPARING
-        return LearnerState.WORKING if learner.wants_model and conductor.handover.version else LearnerState.LOST
+        return LearnerState.WORKING if learner.wants_model and conductor.outputs.handover.version else LearnerState.LOST
 
     if not learner.is_idle:
         return LearnerState.WORKING

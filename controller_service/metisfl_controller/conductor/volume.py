@@ -28,7 +28,11 @@ from metisfl_controller.aggregation.optimizers.optimizer import moments_nbytes
 from metisfl_controller.aggregation.registry import rule_classes
 from metisfl_controller.conductor.specs import Specs
 from metisfl_controller.state import masked_sums
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.history import HistoryReader
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.model_format import ModelFormat
+from metisfl_controller.state.parts.results import Results
+from metisfl_controller.state.parts.store_thread import StoreThread
 from metisfl_controller.state.records import DiskFailedError
 from metisfl_controller.state.registry import Learner
 
@@ -170,7 +174,10 @@ class VolumeCheck:
     """Compares what a run writes with the room on its volume. Raises DiskFailedError if that is too small."""
 
     specs: Specs
-    committed: CommittedState
+    store_thread: StoreThread
+    model_format: ModelFormat
+    checkpoints: Checkpoints
+    results: Results
     in_cluster: bool
     has_checkpoints: bool
     """Whether rounds are stored. If they are not, as in benchmarks, nothing is checked."""
@@ -179,20 +186,19 @@ class VolumeCheck:
 
     async def start(self) -> None:
         """Measure the room, and check it if the run continues from a stored version."""
-        committed = self.committed
-        self._room_at_start = await committed.in_store(lambda: room_in(committed.store.directory))
-        newest = committed.latest
-        if committed.layout is None or newest is None or committed.outcome is not None:
+        self._room_at_start = await self.store_thread.run(lambda store: room_in(store.directory))
+        layout, newest = self.model_format.layout, self.checkpoints.latest
+        if layout is None or newest is None or self.results.outcome is not None:
             return
         if newest.version < self.specs.latest().termination.max_rounds:
-            stored = await committed.in_store(committed.store.history.stored)
-            self._check(committed.layout, committed.unsent, self._room_at_start, newest.version, len(stored))
+            stored = await self.store_thread.read(HistoryReader.stored)
+            self._check(layout, self.model_format.unsent, self._room_at_start, newest.version, len(stored))
 
     async def check_model_of(self, learner: Learner) -> None:
         """Check the room for a new run, whose model will have the tensors of this learner's."""
         assert learner.layout is not None
         layout, unsent = learner.unsent.agreed(learner.layout, without_ties=True)
-        room = await self.committed.in_store(lambda: room_in(self.committed.store.directory))
+        room = await self.store_thread.run(lambda store: room_in(store.directory))
         # Since the start, somebody may have freed space, or a downloaded initial model may take some for a while.
         with suppress(LayoutError):  # A model that the transport cannot carry is reported when it is committed.
             self._check(layout, unsent, max(room, self._room_at_start), newest_version=0, stored_versions=1)
@@ -201,13 +207,12 @@ class VolumeCheck:
         self, layout: Layout, unsent: UnsentTensors, room: float, newest_version: int, stored_versions: int
     ) -> None:
         spec = self.specs.latest()
-        committed = self.committed
         certain, possible = demands(
             spec,
             layout,
             unsent,
-            committed.transport,
-            committed.memory,
+            self.model_format.transport,
+            self.model_format.memory,
             newest_version=newest_version,
             stored_versions=stored_versions,
         )
@@ -216,7 +221,7 @@ class VolumeCheck:
 
         needed = peak_bytes(possible) + HISTORY_BYTES
         problem = (
-            f"the run needs up to {size(needed)} in {committed.store.directory}, which has room for "
+            f"the run needs up to {size(needed)} in {self.store_thread.directory}, which has room for "
             f"{size(int(room))}; {remedy(spec, needed, int(room), in_cluster=self.in_cluster)}"
         )
         if peak_bytes(certain) > room:

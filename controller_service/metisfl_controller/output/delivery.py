@@ -26,6 +26,7 @@ from metisfl_controller.output.lineage import LINEAGE_FILE, delivered_by, lineag
 from metisfl_controller.output.object_store import ObjectStore
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import Outcome, StoredVersion
+from metisfl_controller.state.store import Store
 from metisfl_reports.publication import publication_of
 from metisfl_reports.result_files.publication import publication_files
 
@@ -96,6 +97,10 @@ class Delivery:
         self._federation = federation
         self._uid = uid
         self._committed = committed
+        """All parts of the state, because the lineage file describes the whole run."""
+        self._store_thread = committed.store_thread
+        self._checkpoints = committed.checkpoints
+        self._results = committed.results
         self._open = open_
         self._metrics = metrics
         self._log = log
@@ -215,15 +220,14 @@ class Delivery:
             self._target = await self._open_target(output)
         target = self._target
 
-        if self._committed.outcome is not None and not target.outcome_written:
+        if self._results.outcome is not None and not target.outcome_written:
             await self._write_results(target)
             await self._write_lineage(target)
         await self._update_lineage(target)
 
         while version := await self._next_version(target):
-            store = self._committed.store
-            for model in store.models_of(version).values():
-                content = await asyncio.to_thread(store.published, model)
+            for model in self._checkpoints.models_of(version).values():
+                content = await asyncio.to_thread(self._checkpoints.published, model)
                 async with asyncio.timeout(_write_seconds(model.published.bytes)):
                     await target.destination.write(model.file, content)
             target.delivered.add(version.version)
@@ -233,7 +237,7 @@ class Delivery:
             await self._update_lineage(target)
 
         # After the end of the run, the lineage file is written without delay.
-        if self._committed.outcome is not None and target.lineage_outdated:
+        if self._results.outcome is not None and target.lineage_outdated:
             await self._write_lineage(target)
 
     async def _write_results(self, target: _Target) -> None:
@@ -241,7 +245,7 @@ class Delivery:
         analyses = self._federation().spec.analyses
         if analyses is None:
             return
-        results = await self._committed.in_store(self._committed.store.analyses.results)
+        results = await self._store_thread.run(lambda store: store.analyses.results())
         await _write_text(target, "results.json", results.to_json(indent=2))
         # An unfinished study can continue with other analyses, and its earlier files could not be deleted.
         if all(entry.name in results.root for entry in analyses):
@@ -275,18 +279,17 @@ class Delivery:
 
         This also updates the count of pending versions.
         """
-        store = self._committed.store
-        outcome = self._committed.outcome
-        result = self._committed.result
-        best = self._committed.best
+        outcome = self._results.outcome
+        result = self._results.result
+        best = self._results.best
 
-        def find_missing() -> list[StoredVersion]:
+        def find_missing(store: Store) -> list[StoredVersion]:
             versions = wanted(store.history.stored(), outcome, target.output.versions, result, best)
             return [
                 stored for stored in versions if stored.version not in target.delivered and store.path(stored).exists()
             ]
 
-        missing = await self._committed.in_store(find_missing)
+        missing = await self._store_thread.run(find_missing)
         self._pending = len(missing)
         self._metrics.output_pending.set(self._pending)
         return missing[0] if missing else None
@@ -298,27 +301,26 @@ class Delivery:
 
     async def _write_lineage(self, target: _Target) -> None:
         """Write the lineage file for the whole run so far to the destination."""
-        committed = self._committed
         federation = self._federation()
-        outcome = committed.outcome
+        outcome = self._results.outcome
         # In a thread, because the file is large after a long run.
         text = await asyncio.to_thread(
             lineage,
             name=federation.metadata.name,
             uid=self._uid,
             spec=federation.spec,
-            versions=await committed.in_store(committed.store.history.versions),
-            rounds=await committed.in_store(committed.store.history.rounds),
-            metrics=dict(committed.version_metrics),
+            versions=await self._store_thread.read(lambda history: history.versions()),
+            rounds=await self._store_thread.read(lambda history: history.rounds()),
+            metrics=dict(self._committed.evaluations.version_metrics),
             outcome=outcome,
             delivered=frozenset(target.delivered),
-            best=committed.best,
-            epsilons=await committed.in_store(committed.store.privacy.epsilons),
-            sources=await committed.in_store(committed.store.history.sources),
-            unknown_privacy=committed.unknown_privacy,
-            learner_code=list(committed.code),
-            named_models=committed.store.named_models.of,
-            result=committed.result.version if committed.result and committed.published_version else None,
+            best=self._results.best,
+            epsilons=await self._store_thread.run(lambda store: store.privacy.epsilons()),
+            sources=await self._store_thread.read(lambda history: history.sources()),
+            unknown_privacy=self._committed.warnings.unknown_privacy,
+            learner_code=list(self._committed.membership.code),
+            named_models=self._checkpoints.named_models,
+            result=self._results.result.version if self._results.result and self._results.published_version else None,
         )
         async with asyncio.timeout(_write_seconds(len(text))):
             if target.readable:

@@ -43,13 +43,13 @@ def action_routes(conductor: Conductor, events: Events, allowed: bool) -> APIRou
 
     @routes.post("/v1/pause", summary="Finish the round under way and begin no other", dependencies=while_running)
     async def pause() -> FederationDocument:
-        conductor.log.info("paused by a user")
+        conductor.runtime.log.info("paused by a user")
         conductor.pause(True)
         return await view.status()
 
     @routes.post("/v1/resume", summary="Go on after a pause", dependencies=while_running)
     async def resume() -> FederationDocument:
-        conductor.log.info("resumed by a user")
+        conductor.runtime.log.info("resumed by a user")
         conductor.pause(False)
         return await view.status()
 

@@ -16,8 +16,8 @@
     restoring/          an archive that is being unpacked; no controller starts meanwhile
 
 The class `Store` commits versions and rounds, and reads their files. `opening.py` opens the state directory, and
-`Store.history` reads the records. The methods of `Store` block, so `CommittedState` runs them in order on a separate
-thread.
+`Store.history` reads the records. The methods of `Store` block, so a running controller uses them through a
+`StoreThread`, and keeps what it often needs in memory (`parts`).
 
 A file lock keeps a second controller out of the directory, and the stored UID of the Federation keeps out another
 federation. If the disk is full or broken, or the directory is damaged, the controller exits with status 3. At its next

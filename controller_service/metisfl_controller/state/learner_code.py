@@ -29,6 +29,12 @@ class CodeRecord:
     def __iter__(self) -> Iterator[LearnerCode]:
         return (entry for entries in self._entries.values() for entry in entries)
 
+    def unsaved(self) -> list[LearnerCode] | None:
+        """Return all entries for the caller to store, or None if none has changed since the last call."""
+        changed = self.changed
+        self.changed = False
+        return list(self) if changed else None
+
     def of(self, learner: str) -> list[LearnerCode]:
         return self._entries.get(learner, [])
 

@@ -13,7 +13,10 @@ from functools import partial
 from metisfl.backoff import Backoff
 from metisfl.spec import FederationSpec
 from metisfl.spec.termination import MetricSource
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.results import Results
+from metisfl_controller.state.parts.store_thread import StoreThread
+from metisfl_controller.state.store import Store
 from metisfl_controller.tracking.points import PointReader, result_points
 from metisfl_controller.tracking.tracker import Tracker, TrackingError, write_missing
 
@@ -36,7 +39,9 @@ class Follower:
         self,
         create_tracker: Callable[[], Tracker],
         spec: FederationSpec,
-        committed: CommittedState,
+        store_thread: StoreThread,
+        checkpoints: Checkpoints,
+        results: Results,
         settled_below: SettledBelow,
         on_attempt: Callable[[], None],
     ) -> None:
@@ -49,7 +54,9 @@ class Follower:
         """Set it while something waits for `done`."""
         self._create_tracker = create_tracker
         self._tracker: Tracker
-        self._committed = committed
+        self._store_thread = store_thread
+        self._checkpoints = checkpoints
+        self._results = results
         self._settled_below = settled_below
         self._on_attempt = on_attempt
         self._opened_with: FederationSpec | None = None
@@ -86,34 +93,40 @@ class Follower:
 
     async def _catch_up(self) -> None:
         """Send the points that the tracker lacks, and tell it if the run has ended. Opens the tracker if necessary."""
-        committed = self._committed
         spec = self.spec
-        privacy = committed.store.privacy if spec.differential_privacy else None
         if self._opened_with != spec:
-            snapshot = await committed.in_store(committed.store.snapshot)
+            snapshot = await self._store_thread.run(Store.snapshot)
             self._tracker = await _in_thread(self._create_tracker)
             self._known_points = await _in_thread(self._tracker.open, spec, snapshot.started_at)
-            self._reader = PointReader(privacy)
+            self._reader = await self._new_reader(spec)
             self._opened_with = spec
 
-        outcome = committed.outcome
+        outcome = self._results.outcome
         settled_below = self._settled_below()
         if outcome is not None:
             # After the end, all metrics are final. Read from the start, for those that never became conclusive.
-            self._reader = PointReader(privacy)
-            settled_below = dict.fromkeys(MetricSource, committed.latest.version + 1 if committed.latest else 0)
+            self._reader = await self._new_reader(spec)
+            settled_below = dict.fromkeys(
+                MetricSource, self._checkpoints.latest.version + 1 if self._checkpoints.latest else 0
+            )
 
-        read = partial(self._reader.read, committed.store.history, settled_below, ended=outcome is not None)
-        while points := await committed.in_store(read):
+        read = partial(self._reader.read, settled_below=settled_below, ended=outcome is not None)
+        while points := await self._store_thread.read(read):
             await _in_thread(write_missing, self._tracker, points, self._known_points)
         if outcome is not None:
-            if outcome.published_version is not None and (result := committed.result) is not None:
-                read_result = partial(result_points, committed.store.history, result.version, outcome.completed_at)
-                await _in_thread(
-                    write_missing, self._tracker, await committed.in_store(read_result), self._known_points
+            if outcome.published_version is not None and (result := self._results.result) is not None:
+                points = await self._store_thread.read(
+                    lambda history: result_points(history, result.version, outcome.completed_at)
                 )
-            await _in_thread(self._tracker.end, outcome, committed.best)
+                await _in_thread(write_missing, self._tracker, points, self._known_points)
+            await _in_thread(self._tracker.end, outcome, self._results.best)
             self.done.set()
+
+    async def _new_reader(self, spec: FederationSpec) -> PointReader:
+        """Return a reader that begins with the first point."""
+        return await self._store_thread.run(
+            lambda store: PointReader(store.privacy if spec.differential_privacy else None)
+        )
 
 
 async def _in_thread[T](function: Callable[..., T], *arguments: object) -> T:

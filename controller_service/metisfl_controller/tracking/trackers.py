@@ -10,7 +10,10 @@ from metisfl.api.warnings import WarningReason
 from metisfl.host.extras import lacking
 from metisfl.spec import Federation
 from metisfl.spec.tracking import MlflowSpec, TensorBoardSpec
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.results import Results
+from metisfl_controller.state.parts.store_thread import StoreThread
+from metisfl_controller.state.warnings import WarningList
 from metisfl_controller.tracking.follower import Follower, SettledBelow
 from metisfl_controller.tracking.mlflow_access import prepare_environment
 from metisfl_controller.tracking.tracker import Tracker, TrackingError
@@ -24,9 +27,21 @@ _CLOSE_SECONDS = 3.0
 class Trackers:
     """Keeps a `Follower` for each tracker in the spec. Call `amend` at the start, and whenever the spec changes."""
 
-    def __init__(self, uid: str, committed: CommittedState, settled_below: SettledBelow) -> None:
+    def __init__(
+        self,
+        uid: str,
+        *,
+        store_thread: StoreThread,
+        checkpoints: Checkpoints,
+        results: Results,
+        warnings: WarningList,
+        settled_below: SettledBelow,
+    ) -> None:
         self._uid = uid
-        self._committed = committed
+        self._store_thread = store_thread
+        self._checkpoints = checkpoints
+        self._results = results
+        self._warnings = warnings
         self._settled_below = settled_below
         self._followers: dict[MlflowSpec | TensorBoardSpec, Follower] = {}
         self._closing: list[asyncio.Task[None]] = []
@@ -40,10 +55,16 @@ class Trackers:
 
         for tracker_spec in tracker_specs:
             if tracker_spec not in self._followers:
-                directory = self._committed.store.directory
+                directory = self._store_thread.directory
                 create_tracker = partial(tracker_of, tracker_spec, federation.metadata.name, self._uid, directory)
                 self._followers[tracker_spec] = Follower(
-                    create_tracker, spec, self._committed, self._settled_below, self._update_warning
+                    create_tracker,
+                    spec,
+                    self._store_thread,
+                    self._checkpoints,
+                    self._results,
+                    self._settled_below,
+                    self._update_warning,
                 )
             self._followers[tracker_spec].spec = spec
         self._update_warning()
@@ -68,7 +89,7 @@ class Trackers:
     async def close(self) -> None:
         """Stop all followers. After the end of the run, they first get a few seconds, unless one is failing."""
         has_problem = any(follower.problem for follower in self._followers.values())
-        if self._committed.outcome is not None and not has_problem:
+        if self._results.outcome is not None and not has_problem:
             # A controller that was restarted after the end may be stopped at once.
             await self.finish(_CLOSE_SECONDS)
         await asyncio.gather(*self._closing, *(follower.close() for follower in self._followers.values()))
@@ -76,9 +97,9 @@ class Trackers:
     def _update_warning(self) -> None:
         problems = [follower.problem for follower in self._followers.values() if follower.problem]
         if problems:
-            self._committed.warnings.add(WarningReason.TRACKING_FAILED, "; ".join(problems))
+            self._warnings.add(WarningReason.TRACKING_FAILED, "; ".join(problems))
         else:
-            self._committed.warnings.withdraw(WarningReason.TRACKING_FAILED, "")
+            self._warnings.withdraw(WarningReason.TRACKING_FAILED, "")
 
 
 def tracker_of(spec: MlflowSpec | TensorBoardSpec, name: str, uid: str, state_directory: Path) -> Tracker:

@@ -67,7 +67,7 @@ class LoopLimit:
 
 async def watch_loop(conductor: Conductor, *, has_processes: bool) -> None:
     """Export the CPU time of this event loop until cancelled, and log once if it limits the rounds."""
-    metrics = conductor.metrics
+    metrics = conductor.runtime.metrics
     # The parent of a group cannot set the field for an external site.
     may_advise = sys.platform == "linux" and not has_processes and conductor.federation.spec.parent is None
     cpus = available_cpus()
@@ -92,7 +92,7 @@ async def watch_loop(conductor: Conductor, *, has_processes: bool) -> None:
         idle_cores = min(cpus - process / seconds, machine_idle / seconds)
         if may_advise and (share := limit.add(Sample(seconds, loop, idle_cores, int(transferred), versions > 0))):
             may_advise = False
-            conductor.log.info(
+            conductor.runtime.log.info(
                 f"for {share:.0%} of the time, transfers waited for the controller's event loop while cores were idle; "
                 f"set spec.controller.transferProcesses to {min(16, max(2, cpus // 2))} for shorter rounds"
             )

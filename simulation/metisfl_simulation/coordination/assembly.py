@@ -143,7 +143,7 @@ class Coordination:
             # while the conductor is being created.
             if (self._request.folder.root / HISTORY).exists():
                 conductor = await self._start_conductor(stack)
-                stored = conductor.committed
+                stored = conductor.committed.model_format
                 flags = LayoutFlags.of_new_federation(plain_mean=is_plain_mean(self._scenario.whole.spec))
                 flags = replace(flags, wrapped_name=stored.wrapped_name, frozen_scales=stored.frozen_scales)
                 flags = replace(flags, widens_16_bits=stored.widens_16_bits)
@@ -263,10 +263,11 @@ class Coordination:
     async def _start_conductor(self, stack: AsyncExitStack) -> Conductor:
         conductor = await self._create_conductor()
         stack.push_async_callback(conductor.close)
-        conductor.monitor.population = Population(is_known=not self._scenario.rotates, stays=False)
+        monitor = conductor.monitoring.monitor
+        monitor.population = Population(is_known=not self._scenario.rotates, stays=False)
         conductor.machine.termination.learners_take_turns = self._scenario.rotates
         if conductor.tables.statistics is not None:
-            conductor.tables.statistics.rounds.simulated = partial(self._sums.total, conductor.monitor.reported)
+            conductor.tables.statistics.rounds.simulated = partial(self._sums.total, monitor.reported)
         await conductor.start()
         self._conductor = conductor
         return conductor
@@ -320,12 +321,13 @@ class Coordination:
     def _unfinished_result(self, reason: str, message: str, *, interrupted: bool = False) -> Ended:
         """Return the result of a simulation that has stopped before its federation ended."""
         committed = self._conductor.committed if self._conductor else None
+        latest = committed.checkpoints.latest if committed else None
         outcome = Outcome(
             complete=False,
             final=False,
             reason=reason,
             message=message,
-            rounds=committed.latest.version if committed and committed.latest else 0,
+            rounds=latest.version if latest else 0,
             seconds=time.monotonic() - self._began,
             interrupted=interrupted,
             warnings=list(committed.warnings) if committed else [],
@@ -350,7 +352,7 @@ class Coordination:
     def _status(self) -> Status:
         conductor = self._conductor
         if conductor is None or conductor.machine.version is None:
-            kernels = conductor.compilation.progress if conductor else None
+            kernels = conductor.models.compilation.progress if conductor else None
             return Status(compiling(kernels) if kernels else "creating learners")  # type: ignore[arg-type]
 
         evaluated, metrics = _latest_metrics(conductor)
@@ -382,8 +384,8 @@ def _activity(conductor: Conductor) -> str:
 
 def _latest_metrics(conductor: Conductor) -> tuple[int | None, dict[str, float] | None]:
     """Return the newest version that has metrics, and their values. The evaluators' metrics take precedence."""
-    committed = conductor.committed
-    for metrics_by_version in (committed.evaluator_metrics, committed.version_metrics):
+    evaluations = conductor.committed.evaluations
+    for metrics_by_version in (evaluations.evaluator_metrics, evaluations.version_metrics):
         for version in reversed(metrics_by_version):
             if metrics_by_version[version]:
                 return version, {name: mean.value for name, mean in metrics_by_version[version].items()}

@@ -36,8 +36,8 @@ class Time:
         for minute in range(0, minutes + 1, STEP_MINUTES):
             self.clock.advance(60 * STEP_MINUTES if minute else 0.001)
             await asyncio.gather(*(self._beat(*doing(minute / minutes)) for doing in doings))
-            self.conductor.connections.end_expired()
-            self.conductor.long_work.watch()
+            self.conductor.learners.connections.end_expired()
+            self.conductor.monitoring.long_work.watch()
             self.conductor.tick()
             if self.conductor.machine.phase == "ended":
                 return

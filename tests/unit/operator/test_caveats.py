@@ -155,21 +155,30 @@ def test_every_display_passes_on_a_caveat_of_a_later_release(displays):
 def test_a_site_says_the_caveats_that_reveal_nothing_of_other_sites(kind):
     fields, words = CASES[kind]
     document = run_with(fields).document
-    committed = Mock(
+    results = Mock(
         outcome=Mock(state=FederationState.COMPLETE, reason="MaxRoundsReached", message=""),
         result=Mock(version=document.result_version),
-        latest=Mock(version=4),
         best=document.best,
-        warnings=[],
         has_personal_tensors=document.has_personal_tensors,
     )
-    committed.store.named_models.of.return_value = dict.fromkeys(document.named_models or ())
+    checkpoints = Mock(latest=Mock(version=4))
+    checkpoints.named_models.return_value = dict.fromkeys(document.named_models or ())
     spec = SimpleNamespace(
         learner=Mock(withhold_model=True), best=None, table=TABLES.get(kind), accept=ACCEPTED.get(kind)
     )
     if kind is CaveatKind.POOLED_VALUES:
         spec = POOLING.model_copy(update={"learner": spec.learner})
-    task = Handover(lambda: spec, Mock(), committed, Mock(), lambda: not document.result.untrained).stop("a-0")
+    task = Handover(
+        spec=lambda: spec,
+        registry=Mock(),
+        results=results,
+        checkpoints=checkpoints,
+        members=Mock(),
+        warnings=[],
+        allocate_mapped=Mock(),
+        own_model=Mock(),
+        initial_model_is_given=lambda: not document.result.untrained,
+    ).stop("a-0")
 
     first, *_ = Comparison(version=task.result.version).with_remark(task.result.remark).lines()
     assert words in first

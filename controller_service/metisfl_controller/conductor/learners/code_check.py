@@ -15,9 +15,10 @@ from metisfl.spec.studies import ENTRYPOINT as BUILT_IN
 from metisfl.text import listed
 from metisfl.user_code.code_digest import SHOWN_DIGITS, code_of
 from metisfl.user_code.kept_code import unpacked
-from metisfl_controller.state.committed import CommittedState
-from metisfl_controller.state.learner_code import LearnerCode
+from metisfl_controller.state.learner_code import CodeRecord, LearnerCode
+from metisfl_controller.state.parts.checkpoints import Checkpoints
 from metisfl_controller.state.registry import Registry
+from metisfl_controller.state.warnings import WarningList
 
 _COORDINATOR = "the coordinator"
 _MAX_NAMES = 5
@@ -30,8 +31,10 @@ class CodeCheck:
     can read it."""
 
     spec: Callable[[], FederationSpec]
-    committed: CommittedState
     registry: Registry
+    record: CodeRecord
+    checkpoints: Checkpoints
+    warnings: WarningList
     expected: str = ""
     folders: Sequence[Path] = ()
     _edited: str = field(default="", init=False)
@@ -66,8 +69,8 @@ class CodeCheck:
     def _required_digest(self, learner: str) -> str:
         """Return the digest that this learner must have, or an empty text if any will do. Until there is a model, the
         code may still change."""
-        record = self.committed.code
-        if self.committed.latest is not None:
+        record = self.record
+        if self.checkpoints.latest is not None:
             # The first learner in the record sets the standard, with its latest code.
             latest_digests = (record.latest(entry.learner) for entry in record)
             return next(latest_digests, self.expected)
@@ -79,7 +82,7 @@ class CodeCheck:
         from its earlier code."""
         if not request.code_sha256:
             return
-        previous_digest = self.committed.code.latest(learner)
+        previous_digest = self.record.latest(learner)
         if request.code_sha256 != previous_digest:
             self._record(learner, request)
         if not request.only_to_leave and self._has_own_code:
@@ -92,9 +95,9 @@ class CodeCheck:
 
     def _record(self, learner: str, request: pb.JoinRequest) -> None:
         """Record from which round a learner uses its new code, and warn if the code has changed during the run."""
-        record = self.committed.code
-        warnings = self.committed.warnings
-        latest = self.committed.latest
+        record = self.record
+        warnings = self.warnings
+        latest = self.checkpoints.latest
         first_round = 1 if latest is None else latest.version + 1
         record.add(LearnerCode(learner, first_round, request.code_sha256), replace=latest is None)
 
@@ -111,8 +114,8 @@ class CodeCheck:
     def _compare(self, sha256: str, before: str) -> None:
         """Add or withdraw the warning CodeDiffers, after a learner has joined with the code `sha256`. `before` is its
         previous code, or empty if it has had none."""
-        record = self.committed.code
-        warnings = self.committed.warnings
+        record = self.record
+        warnings = self.warnings
         coordinator_digest = self._coordinator_digest(sha256)
         digests = {*record.digests, coordinator_digest or sha256}
         if len(digests) == 1:

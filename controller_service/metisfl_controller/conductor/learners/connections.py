@@ -24,8 +24,10 @@ from metisfl_controller.conductor.learners.key_check import adopt_key, key_refus
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.values.tasks import Kind
-from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.data_sizes import ReportedSize
+from metisfl_controller.state.parts.membership import Membership
+from metisfl_controller.state.parts.model_format import ModelFormat
+from metisfl_controller.state.parts.results import Results
 from metisfl_controller.state.registry import Learner, Registry
 
 _MAX_FRAMEWORK_CHARACTERS = 63
@@ -94,7 +96,9 @@ class Connections:
     """The connected learners and their streams. `handle` receives events for learners that become ready or are lost."""
 
     registry: Registry
-    committed: CommittedState
+    model_format: ModelFormat
+    membership: Membership
+    results: Results
     handle: Callable[[m.Event], None]
     clock: Clock
     log: ContextLogger
@@ -133,7 +137,7 @@ class Connections:
 
         self._refuse_if_unsuitable(request)
         learner = self._lease_for(request)
-        adopt_key(request, self.committed)
+        adopt_key(request, self.model_format)
         learner.attachments = pb.CAPABILITY_ATTACHMENTS in request.capabilities
         learner.model_cells = pb.CAPABILITY_MODEL_CELLS in request.capabilities
         learner.unmasked_cells = pb.CAPABILITY_UNMASKED_CELLS in request.capabilities
@@ -155,7 +159,7 @@ class Connections:
 
         trains = request.group not in self.registry.evaluators
         needs = self.needs if trains else ()
-        message = refusal(needs, request.capabilities) or key_refusal(request, self.committed, self.registry)
+        message = refusal(needs, request.capabilities) or key_refusal(request, self.model_format, self.registry)
         if not message and trains and request.framework == AGGREGATOR:
             learner_id = self.registry.checked_learner_id(request.group, request.ordinal)
             message = self.steps_refusal(learner_id, "join without --aggregate")
@@ -188,7 +192,7 @@ class Connections:
         learner.unsent = unsent
         learner.input_names = names
         learner.has_widened = ready.has_widened
-        message = self._mismatch(learner) or self.committed.memory.shortage(layout)
+        message = self._mismatch(learner) or self.model_format.memory.shortage(layout)
         if not (message or learner.evaluator or ready.takes_gradient_steps):
             message = self.steps_refusal(learner.id, _STEPS_REMEDY)
         if not message and ready.declines_fine_tuning:
@@ -220,11 +224,11 @@ class Connections:
             extra={"learner": learner.id, "train": ready.train_examples, "test": ready.test_examples},
         )
 
-        if self.committed.outcome is not None:
+        if self.results.outcome is not None:
             stream.outbox.put_nowait(self.stop(learner.id))
         else:
             if size := ReportedSize.of(ready):
-                self.committed.data_sizes.put(learner.id, size)
+                self.membership.data_sizes.put(learner.id, size)
             self.handle(_ready_event(learner, ready.running_task, ready.held_tasks, ready.opened))
         return stream
 
@@ -233,7 +237,7 @@ class Connections:
 
         If that adds input names, evaluators with other names are refused. Does nothing until there is a layout.
         """
-        if self.committed.layout is None:
+        if self.model_format.layout is None:
             return
         self._note_declared(learner)
         has_added_names = self._add_input_names(learner)
@@ -242,8 +246,8 @@ class Connections:
 
         # Share one object, because thousands of equal layouts would use more memory than the connections.
         if not learner.own_names:
-            learner.layout = self.committed.layout
-            learner.unsent = self.committed.unsent
+            learner.layout = self.model_format.layout
+            learner.unsent = self.model_format.unsent
 
     # ---- connected learners
 
@@ -307,7 +311,7 @@ class Connections:
         one."""
         stream = self._streams.get(learner)
         if stream is not None:
-            task.counted = self.committed.counted.get(learner, "")
+            task.counted = self.membership.counted.get(learner, "")
             stream.outbox.put_nowait(task)
 
     def send_all(self, task_for: Callable[[str], pb.Task]) -> None:
@@ -321,7 +325,7 @@ class Connections:
         if self._streams.get(stream.learner.id) is stream:
             self._remove_stream(stream.learner)
             self.log.info("connection closed", extra={"learner": stream.learner.id})
-            if self.committed.outcome is None and not self.hides_activity:
+            if self.results.outcome is None and not self.hides_activity:
                 self.activities.note(stream.learner.id, "Lost", self.clock())
             self.handle(m.LearnerDisconnected(stream.learner.id))
 
@@ -389,7 +393,7 @@ class Connections:
     def take_input_names(self, learner: str) -> None:
         """Make the input names of this learner the federation's, because version 0 is made from its model."""
         if learner in self.registry.learners:
-            self.committed.input_names = self.registry.learners[learner].input_names
+            self.model_format.take_input_names(self.registry.learners[learner].input_names)
 
     def refuse_other_models(self) -> None:
         """Refuse the learners whose layout or input names differ from those of the model that the federation now
@@ -415,13 +419,13 @@ class Connections:
         The federation may lack names, because version 0 can come from a learner or a file without them. Evaluators add
         no names.
         """
-        before = self.committed.input_names
+        before = self.model_format.input_names
         if not learner.evaluator:
-            self.committed.input_names = before.extended_by(learner.input_names)
-        if learner.input_names == self.committed.input_names:
-            learner.input_names = self.committed.input_names  # one object for all, as for layouts
+            self.model_format.take_input_names(before.extended_by(learner.input_names))
+        if learner.input_names == self.model_format.input_names:
+            learner.input_names = self.model_format.input_names  # one object for all, as for layouts
         learner.compared_kinds = learner.input_names.lists.keys()
-        return self.committed.input_names is not before
+        return self.model_format.input_names is not before
 
     def _note_declared(self, learner: Learner) -> None:
         """Keep the learner's description of the model in `declared`, unless there already is one."""
@@ -430,10 +434,10 @@ class Connections:
 
     def _mismatch(self, learner: Learner) -> str | None:
         """Return how a learner's model differs from the federation's, or None if they match or one is unknown."""
-        if self.committed.layout is None:
+        if self.model_format.layout is None:
             return None
         # Names come first: a missing column also changes the layout, and its name says more than a shape.
-        if differences := self.committed.input_names.difference(learner.input_names):
+        if differences := self.model_format.input_names.difference(learner.input_names):
             return "this learner has other input names than the federation: " + "; ".join(differences)
         return self._layout_mismatch(learner)
 
@@ -442,11 +446,11 @@ class Connections:
 
         If the learner only has other names for the same tensors, these are recorded in `learner.own_names`.
         """
-        expected = self.committed.layout
-        unsent = self.committed.unsent
+        expected = self.model_format.layout
+        unsent = self.model_format.unsent
         if expected is None or learner.layout is None:
             return None
-        layout, own_unsent = learner.unsent.agreed(learner.layout, without_ties=self.committed.without_ties)
+        layout, own_unsent = learner.unsent.agreed(learner.layout, without_ties=self.model_format.without_ties)
         learner.own_names = {}
         all_tensors_are_sent = not unsent and not own_unsent
         if layout.digest == expected.digest and all_tensors_are_sent:
@@ -456,7 +460,7 @@ class Connections:
         renames = counterparts(own_unsent.names(layout), unsent.names(expected))
         if renames:
             # The file of frozen tensors and the encryption of a swarm depend on the names.
-            if unsent.frozen or self.committed.transport.scheme.facts.learners_merge:
+            if unsent.frozen or self.model_format.transport.scheme.facts.learners_merge:
                 own_name, wanted_name = min(renames.items())
                 return f"this learner has tensor '{own_name}' for the federation's '{wanted_name}'; {_WRAPPERS_REMEDY}"
             learner.own_names = {wanted_name: own_name for own_name, wanted_name in renames.items()}

@@ -15,7 +15,8 @@ from metisfl_controller.conductor.versions.upload_validation import UploadValida
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.membership import Membership
+from metisfl_controller.state.parts.model_format import ModelFormat
 
 
 @dataclass(eq=False, kw_only=True)
@@ -24,7 +25,8 @@ class Dispatcher:
 
     specs: Specs
     machine: Machine
-    committed: CommittedState
+    model_format: ModelFormat
+    membership: Membership
     connections: Connections
     validator: UploadValidator
     privacy: PrivacyAccount
@@ -47,7 +49,7 @@ class Dispatcher:
         if task.kind is Kind.INITIALISE:
             message.without_ties = True
         else:
-            self.committed.tell(message)
+            self.model_format.tell(message)
         if self.instructions.add_to(message, task.learner):
             self.connections.send(task.learner, message)
 
@@ -69,6 +71,6 @@ class Dispatcher:
         others would otherwise be sampled at a higher rate, which needs more noise."""
         registry = self.connections.registry
         if self.machine.plan.selects_all:
-            return sum(member_examples(self.machine.plan, registry, self.committed).values())
+            return sum(member_examples(self.machine.plan, registry, self.membership).values())
         learners = registry.learners
         return sum(learners[name].train_examples for name in self.machine.participants if name in learners)

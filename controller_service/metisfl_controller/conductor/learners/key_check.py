@@ -5,20 +5,20 @@ records it. Until then, it only holds while a learner with that key is present, 
 """
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.model_format import ModelFormat
 from metisfl_controller.state.registry import Registry
 
 _HOW = "pass it with `metisfl join --key FILE`, or in METISFL_MODEL_KEY_FILE"
 
 
-def key_refusal(request: pb.JoinRequest, committed: CommittedState, registry: Registry) -> str | None:
+def key_refusal(request: pb.JoinRequest, model_format: ModelFormat, registry: Registry) -> str | None:
     """Return why a learner cannot join with its key, or without one, or None if it can."""
-    if not committed.transport.scheme.facts.encrypted:
+    if not model_format.transport.scheme.facts.encrypted:
         return None
     learner_key = request.key_fingerprint[:64]
-    federation_key = committed.key_fingerprint
+    federation_key = model_format.key_fingerprint
     name = f"{request.group}-{request.ordinal}"
-    if committed.layout is None and not registry.has_others_than(name):
+    if model_format.layout is None and not registry.has_others_than(name):
         # Before version 0, a key is only binding while another learner is present.
         federation_key = ""
 
@@ -33,7 +33,6 @@ def key_refusal(request: pb.JoinRequest, committed: CommittedState, registry: Re
     return None
 
 
-def adopt_key(request: pb.JoinRequest, committed: CommittedState) -> None:
+def adopt_key(request: pb.JoinRequest, model_format: ModelFormat) -> None:
     """Make the key of a learner the federation's, after it has joined without a `key_refusal`."""
-    if committed.store.encryption is not None:
-        committed.store.encryption.key_fingerprint = request.key_fingerprint[:64]
+    model_format.take_key(request.key_fingerprint[:64])

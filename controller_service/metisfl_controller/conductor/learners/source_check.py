@@ -10,8 +10,10 @@ from metisfl.federation.locations import Location
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.sources import FINGERPRINT_PARTS, ROOT, UNNAMED
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.membership import Membership
 from metisfl_controller.state.registry import Learner, Registry
+from metisfl_controller.state.warnings import WarningList
 
 _LEAST_EQUAL_PARTS = FINGERPRINT_PARTS // 4
 """Sources with fewer equal parts differ. A source may grow while learners start, and different ones have hardly any."""
@@ -35,7 +37,9 @@ class SourceCheck:
     """Compares each learner's fingerprints with those of a connected learner that divides the same source."""
 
     registry: Registry
-    committed: CommittedState
+    checkpoints: Checkpoints
+    membership: Membership
+    warnings: WarningList
     handle: Callable[[m.Event], None]
     _readers: dict[tuple[Location, str, bytes], _Reader] = field(default_factory=dict)
     """One reader for each location, parameter and key."""
@@ -81,15 +85,15 @@ class SourceCheck:
                 f"group {reader} leaves a share of its data in {folder} to group {other}, which has that folder too "
                 "but does not divide it, so these examples may be unused; name each group's path in the parameter data"
             )
-            self.committed.warnings.add(WarningReason.PARTITIONS_CHANGED, message)
+            self.warnings.add(WarningReason.PARTITIONS_CHANGED, message)
 
     def _report(self, learners: list[str], parameter: str) -> None:
         source = "a source that no parameter names" if parameter == UNNAMED else f"the source in parameter {parameter}"
         problem = f"{' and '.join(learners)} divide {source}, but have found different data there"
-        latest = self.committed.latest
+        latest = self.checkpoints.latest
         if latest is None or latest.version == 0:
             message = f"{problem}, so each would use only a part of its own; {_ADVICE}"
             self.handle(m.Concluded(complete=False, reason=RunReason.SOURCES_DIFFER, message=message))
-        elif any(learner not in self.committed.contributions for learner in learners):
+        elif any(learner not in self.membership.contributions for learner in learners):
             message = f"{problem}; unless it was replaced during the run, each uses only a part of its own: {_ADVICE}"
-            self.committed.warnings.add(WarningReason.PARTITIONS_CHANGED, message)
+            self.warnings.add(WarningReason.PARTITIONS_CHANGED, message)

@@ -10,7 +10,7 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.values.stage import Stage
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.members import Members
 
 
 @dataclass(eq=False)
@@ -18,7 +18,7 @@ class StepsCheck:
     """Keeps such learners out of the run. In a step, one's local training would outweigh the others' gradients."""
 
     machine: Machine
-    committed: CommittedState
+    members: Members
     handle: Callable[[m.Event], None]
     warn: Callable[[m.Warn], None]
 
@@ -31,7 +31,7 @@ class StepsCheck:
         if steps is None or self.machine.phase is Phase.ENDED:
             return None
 
-        is_earlier_member = self.machine.stages.current is Stage.UNDECIDED and learner in self.committed.members.known
+        is_earlier_member = self.machine.stages.current is Stage.UNDECIDED and learner in self.members.known
         if is_earlier_member and self.machine.begun_rounds <= steps.local_rounds:
             why = f"which can give a worse model if the sites differ; {learner} cannot take them"
             self.warn(m.Warn(WarningReason.SETTING_IGNORED, f"{LOCAL_TRAINING_KEPT}, {why}"))

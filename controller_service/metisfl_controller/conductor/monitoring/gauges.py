@@ -9,8 +9,8 @@ from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.names import group_of
-from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.hidden_metrics import shown_evaluations
+from metisfl_controller.state.parts.evaluations import Evaluations
 
 
 def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Connections, *, ended: bool) -> None:
@@ -47,13 +47,13 @@ def _first_deadline(machine: Machine) -> float:
     return max(status.started_at, status.waited_until) + machine.plan.round_deadline
 
 
-def update_model_metrics(metrics: ControllerMetrics, committed: CommittedState) -> None:
+def update_model_metrics(metrics: ControllerMetrics, evaluations: Evaluations) -> None:
     """Set the gauges of model metrics to those of each source's newest evaluated version.
 
     They come from the committed state, so they are also right after a restart, or a late report of an earlier version.
     """
-    for source, (version, _) in committed.totals.items():
-        means = committed.metrics_of(source).get(version, {})
+    for source, (version, _) in evaluations.totals.items():
+        means = evaluations.metrics_of(source).get(version, {})
         metrics.model_metrics({name: mean.value for name, mean in means.items()}, source)
 
 

@@ -16,6 +16,7 @@ from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.state.registry import MAX_CAUSES
+from metisfl_controller.state.warnings import WarningList
 
 WATCH_SECONDS = 5.0
 
@@ -27,6 +28,7 @@ class LongWork:
     machine: Machine
     connections: Connections
     metrics: ControllerMetrics
+    warnings: WarningList
     _watched_at: float = 0.0
     _stalled_members: list[str] = field(default_factory=list)
     """The learners behind aggregators that have stalled, as AGGREGATOR/LEARNER."""
@@ -72,7 +74,7 @@ class LongWork:
 
     def update_warnings(self) -> None:
         """Warn of each learner that has stalled, and withdraw the warnings of those that have recovered."""
-        warnings = self.connections.committed.warnings
+        warnings = self.warnings
         stalled = {name: work for name, work in self.documents().items() if work.stalled}
         warned = [warning.learner for warning in warnings if warning.reason == WarningReason.NO_PROGRESS]
         self._stalled_members = [name for name in warned if "/" in name]

@@ -20,9 +20,12 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, kept_metrics, noisy_counts, totals
 from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
-from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.members import Member
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.membership import Membership
+from metisfl_controller.state.parts.results import Results
 from metisfl_controller.state.registry import Registry
+from metisfl_controller.state.warnings import WarningList
 
 MISSED_ROUNDS = 3
 """Number of rounds after which a learner without a contribution is reported. With a quorum, a few are normal."""
@@ -45,11 +48,22 @@ _DEFAULT_MESSAGES: dict[str, str] = {
 class Monitor:
     """Observes a run, and has no effect on it."""
 
-    def __init__(self, spec: FederationSpec, registry: Registry, committed: CommittedState) -> None:
+    def __init__(
+        self,
+        spec: FederationSpec,
+        registry: Registry,
+        *,
+        warnings: WarningList,
+        membership: Membership,
+        checkpoints: Checkpoints,
+        results: Results,
+    ) -> None:
         self._registry = registry
-        self._committed = committed
-        self._warnings = committed.warnings
-        self._unread_parameters = UnreadParameters(registry, committed.warnings)
+        self._warnings = warnings
+        self._membership = membership
+        self._checkpoints = checkpoints
+        self._results = results
+        self._unread_parameters = UnreadParameters(registry, warnings)
         self._asynchronous = spec.protocol.type is ProtocolType.ASYNCHRONOUS
         self._is_group = spec.parent is not None
         self._hides_participants = spec.noise.facts.secret_participants
@@ -63,16 +77,15 @@ class Monitor:
 
         Returns None before the first round, and if participants are secret.
         """
-        committed = self._committed
-        if plan.sampling_rate is not None or not committed.contributions:
+        if plan.sampling_rate is not None or not self._membership.contributions:
             return None
-        weights = committed.result_weights if of_result else committed.weights
-        return account_of(plan, weights, committed.members, committed.examples, self.population)
+        weights = self._results.result_weights if of_result else self._membership.weights
+        return account_of(plan, weights, self._membership.members, self._membership.examples, self.population)
 
     def note_member(self, event: m.LearnerReady | m.LearnerLost) -> None:
         """Record that a learner has come or gone. Secret participants and sampled clients leave no record."""
         learner = self._registry.learners.get(event.learner)
-        members = self._committed.members
+        members = self._membership.members
         if learner is None or self._hides_participants or not self.population.is_known:
             return
         if isinstance(event, m.LearnerReady):
@@ -159,7 +172,7 @@ class Monitor:
 
     @property
     def _open_round(self) -> int:
-        latest = self._committed.latest
+        latest = self._checkpoints.latest
         return latest.version + 1 if latest else 0
 
     def _warn_of_left_out_metrics(
@@ -196,17 +209,17 @@ class Monitor:
         for reason in FINAL_REASONS:
             self._warnings.withdraw(reason, "")
         for learner in commit.contributors:
-            if learner in self._committed.contributions:
+            if learner in self._membership.contributions:
                 self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, learner)
 
         for learner in commit.lost:
-            history = self._committed.learners.get(learner)
+            history = self._membership.histories.get(learner)
             # A group ends after its parent, which would never see what the group reports at its end.
             if history is not None and (history.rounds >= MISSED_ROUNDS or self._is_group):
                 self._check_contribution(learner)
 
         self._check_lost(commit)
-        self._unread_parameters.review(self._committed.contributions)
+        self._unread_parameters.review(self._membership.contributions)
 
     def _check_lost(self, commit: m.CommitRound) -> None:
         """Warn of lost learners that the committed round has gone without. A learner that returns in time for its round
@@ -223,7 +236,7 @@ class Monitor:
                 continue
 
             missed_round = (is_away or name in commit.lost) and name not in commit.contributors
-            if missed_round and name in self._committed.contributions:
+            if missed_round and name in self._membership.contributions:
                 message = f"training went on without it: {why or 'its connection was lost'}"
                 self.warn(m.Warn(WarningReason.LEARNER_LOST, message, name, commit.number))
 
@@ -285,12 +298,12 @@ class Monitor:
     async def before_end(self, plan: Plan, final: int | None) -> None:
         """Add the warnings about the whole run, which ends with version `final`. A group's versions are judged by its
         parent."""
-        self._unread_parameters.review(self._committed.contributions)
+        self._unread_parameters.review(self._membership.contributions)
         if final and not self._is_group:
             account = self.account(plan)
             if account is not None and (message := account.examples_left_out(is_final=account.version == final)):
                 self._warnings.add(WarningReason.EXAMPLES_LEFT_OUT, message)
-        if self._committed.contributions:
+        if self._membership.contributions:
             # The entry for unlisted learners is added again if there still are any.
             self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, "")
             for learner in sorted(self._expected_learners()):
@@ -308,13 +321,13 @@ class Monitor:
             if self._asynchronous or learner.message or learner.failure
         }
         never_admitted = registry.refusals.keys() - registry.learners.keys()
-        names = {*self._committed.learners, *joined, *never_admitted}
+        names = {*self._membership.histories, *joined, *never_admitted}
         return {name for name in names if group_of(name) not in registry.evaluators}
 
     def _check_contribution(self, learner: str) -> None:
         """Add the warning NeverContributed if no update of this learner is in the model."""
-        if self.population.is_known and learner not in self._committed.contributions:
-            history = self._committed.learners.get(learner)
+        if self.population.is_known and learner not in self._membership.contributions:
+            history = self._membership.histories.get(learner)
             self._warnings.add(
                 WarningReason.NEVER_CONTRIBUTED,
                 f"no update of this learner is in the model: {self._cause(learner)}",

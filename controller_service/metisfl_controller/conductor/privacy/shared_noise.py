@@ -13,7 +13,7 @@ from metisfl.spec import FederationSpec
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.store_thread import StoreThread
 from metisfl_controller.state.privacy import SharedCost, Spent
 
 _ROUNDING = 1e-3
@@ -23,16 +23,18 @@ _ROUNDING = 1e-3
 class SharedSteps:
     """Gives all tasks of a sum the same step, and adds up what the steps cost if the masks fail."""
 
-    def __init__(self, spec: FederationSpec, committed: CommittedState, background: Background) -> None:
+    def __init__(
+        self, spec: FederationSpec, earlier_cost: SharedCost, store_thread: StoreThread, background: Background
+    ) -> None:
         assert spec.differential_privacy is not None
         self._delta = float(spec.differential_privacy.delta)
-        self._committed = committed
+        self._store_thread = store_thread
         self._background = background
         self._steps: dict[tuple[int, int], SharedStep] = {}
         """The steps of the current round, by the base version and the attempt of their tasks."""
         self.planned_examples = 0
         """The number of examples for which the latest step was planned."""
-        self._cost = committed.store.shared_cost
+        self._cost = earlier_cost
 
         # If no cost is stored yet, the total begins with the cost of the private statistics.
         has_private_statistics = spec.table is not None and spec.table.is_private
@@ -89,8 +91,7 @@ class SharedSteps:
             self._cost.with_masks + times * divergences(step.sampling_rate, step.noise_multiplier, 1),
             self._cost.without_masks + times * step.cost_without_masks,
         )
-        store = self._committed.store
-        self._background.start(self._committed.in_store(lambda: store.privacy.write_shared_cost(cost)))
+        self._background.start(self._store_thread.run(lambda store: store.privacy.write_shared_cost(cost)))
 
 
 def shared_sum(reports: Collection[TrainingReport], planned_examples: int) -> SharedSum:

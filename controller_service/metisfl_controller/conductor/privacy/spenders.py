@@ -11,15 +11,18 @@ from dataclasses import replace
 from metisfl.spec import FederationSpec
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.rounds.values.names import group_of
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.membership import Membership
+from metisfl_controller.state.parts.store_thread import StoreThread
 from metisfl_controller.state.privacy import Spender
+from metisfl_controller.state.store import Store
 
 
 class Spenders:
     """Records how much privacy each learner may have spent, in a federation with unit Example or Person."""
 
-    def __init__(self, committed: CommittedState, background: Background) -> None:
-        self._committed = committed
+    def __init__(self, store_thread: StoreThread, membership: Membership, background: Background) -> None:
+        self._store_thread = store_thread
+        self._membership = membership
         self._background = background
         self._known: dict[str, Spender] = {}
         self._groups: set[str] = set()
@@ -32,16 +35,15 @@ class Spenders:
         self.has_begun = False
         """Whether a learner may have spent anything on a task."""
 
-    async def start(self) -> None:
+    async def start(self, *, has_model: bool) -> None:
         """Load what earlier controllers have recorded. Raises StateError."""
-        committed = self._committed
         # Earlier releases stored only who has contributed.
-        self._known = dict.fromkeys(committed.contributions, Spender())
-        self._known |= await committed.in_store(committed.store.spenders.read)
+        self._known = dict.fromkeys(self._membership.contributions, Spender())
+        self._known |= await self._store_thread.run(lambda store: store.spenders.read())
         self._groups = set(map(group_of, self._known))
         # Nothing is stored of the tasks that the earlier controller has sent.
         self._interrupted = {name for name, spender in self._known.items() if spender.epsilon or spender.is_late}
-        self.has_begun = bool(self._known) and committed.latest is not None
+        self.has_begun = bool(self._known) and has_model
 
     def __getitem__(self, learner: str) -> Spender:
         return self._known.get(learner, Spender())
@@ -92,17 +94,17 @@ class Spenders:
 
     def may_have_spent(self, learner: str) -> bool:
         """Return whether a learner's rows may already have cost privacy."""
-        return self[learner].is_late or self[learner].epsilon > 0 or learner in self._committed.contributions
+        return self[learner].is_late or self[learner].epsilon > 0 or learner in self._membership.contributions
 
     def _set(self, learner: str, spender: Spender) -> None:
         """Replace a learner's record, and begin to store it."""
         self._known[learner] = self._unsaved[learner] = spender
         self._groups.add(group_of(learner))
-        self._background.start(self._committed.in_store(self._save))
+        self._background.start(self._store_thread.run(self._save))
 
-    def _save(self) -> None:
+    def _save(self, store: Store) -> None:
         """Store all changes so far in one transaction. This runs in the store's thread."""
         # Entries are popped one by one, because the event loop may add more at the same time.
         changed = dict(self._unsaved.popitem() for _ in range(len(self._unsaved)))
         if changed:
-            self._committed.store.spenders.write(changed)
+            store.spenders.write(changed)

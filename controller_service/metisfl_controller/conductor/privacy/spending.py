@@ -1,6 +1,6 @@
 """Follows the privacy that a federation spends (`spec.privacy.differentialPrivacy`)."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -22,8 +22,12 @@ from metisfl_controller.conductor.privacy.shared_noise import SharedSteps
 from metisfl_controller.conductor.privacy.spenders import Spenders
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.found_at_start import FoundAtStart
+from metisfl_controller.state.parts.membership import Membership
+from metisfl_controller.state.parts.store_thread import StoreThread
+from metisfl_controller.state.parts.stored_warnings import StoredWarnings
 from metisfl_controller.state.privacy import Spent
+from metisfl_controller.state.store import Store
 
 
 @dataclass(frozen=True)
@@ -42,7 +46,12 @@ class PrivacyAccount:
     def __init__(
         self,
         spec: FederationSpec,
-        committed: CommittedState,
+        *,
+        found: FoundAtStart,
+        evaluated_versions: Iterable[int],
+        store_thread: StoreThread,
+        membership: Membership,
+        warnings: StoredWarnings,
         metrics: ControllerMetrics,
         background: Background,
     ) -> None:
@@ -51,28 +60,33 @@ class PrivacyAccount:
         self._guarantee = guarantee_of(spec)
         self._holds_models = spec.transport.codec is CodecName.INT4
         """Learners may then evaluate several models for one version, so all evaluations count from the first on."""
-        self._evaluated_versions = set(committed.version_metrics)
+        self._evaluated_versions = set(evaluated_versions)
         """The versions that learners were asked to evaluate."""
-        self._committed = committed
+        self._found = found
+        self._store_thread = store_thread
+        self._membership = membership
+        self._warnings = warnings
         self._metrics = metrics
         self._background = background
-        self._spenders = Spenders(committed, background)
+        self._spenders = Spenders(store_thread, membership, background)
         self._evaluated_before: dict[str, int] = {}
         """For late learners: the newest version that had been evaluated when they joined."""
         self._private_statistics = spec.table is not None and spec.table.is_private
-        self.shared = SharedSteps(spec, committed, background) if self.noise.facts.shared else None
+        self.shared = (
+            SharedSteps(spec, found.shared_cost, store_thread, background) if self.noise.facts.shared else None
+        )
         self._planned: PlannedRound | None = None
         self._noise_range: tuple[float, ...] = ()
         """The lowest and the highest noise multiplier so far. The lowest is 0 if some are not known."""
         self._saving = False
-        self.spent = committed.store.spent_before
+        self.spent = found.spent_before
         self._update_gauges()
 
     @property
     def document(self) -> PrivacyDocument | None:
         if self._guarantee is None:
             return None
-        spent_fields: dict[str, Any] = {"epsilon": self._epsilon, "unknown": self._committed.unknown_privacy}
+        spent_fields: dict[str, Any] = {"epsilon": self._epsilon, "unknown": self._warnings.unknown_privacy}
         spent_fields["noise_multipliers"] = self.noise_multipliers or None
         if self.shared is not None:
             spent_fields["epsilon_without_masks"] = max(self._epsilon, self.shared.epsilon_without_masks)
@@ -100,22 +114,21 @@ class PrivacyAccount:
                 evaluation_epsilon = epsilon_of(metrics_cost(float(self._spec.epsilon), delta, used_share), delta)
         return max(self.spent.epsilon, evaluation_epsilon)
 
-    async def start(self, sources: Sources, *, is_group: bool) -> None:
+    async def start(self, sources: Sources, *, newest_version: int | None, is_group: bool) -> None:
         """Load the learners' privacy records, and warn if their rows may have cost more than these say.
 
         This also records how the data is divided. Raises StateError.
         """
-        committed = self._committed
         if self.noise.facts.at_learners:
-            await self._spenders.start()
-        self._noise_range = await committed.in_store(committed.store.privacy.noise_range)
-        has_trained_version = committed.latest is not None and committed.latest.version > 0
+            await self._spenders.start(has_model=newest_version is not None)
+        self._noise_range = await self._store_thread.run(lambda store: store.privacy.noise_range())
+        has_trained_version = bool(newest_version)
         if has_trained_version and not self._noise_range:
             self._noise_range = (0.0, 0.0)  # An earlier release did not record them.
 
         # A group does not warn, because its parent also continues an earlier federation, and reports that.
-        continues_earlier_federation = bool(committed.store.earlier_uids)
-        if continues_earlier_federation and not is_group and not committed.unknown_privacy:
+        continues_earlier_federation = bool(self._found.earlier_uids)
+        if continues_earlier_federation and not is_group and not self._warnings.unknown_privacy:
             if has_trained_version and not self.spent.divergences.any():
                 self.cannot_know("the versions before this federation were trained without differential privacy")
             else:
@@ -126,35 +139,34 @@ class PrivacyAccount:
     async def divide(self, sources: Sources) -> None:
         """Record how the data is divided, and warn if that moves rows that learners have trained on. Raises
         StateError."""
-        committed = self._committed
-        stored_plan = await committed.in_store(committed.store.partitions.plan)
-        stored_division = await committed.in_store(committed.store.partitions.division)
+        stored_plan = await self._store_thread.run(lambda store: store.partitions.plan())
+        stored_division = await self._store_thread.run(lambda store: store.partitions.division())
         # A removed group keeps its entry, because it may return with the rows that it had.
         division = {**(stored_division or {}), **sources.division}
         has_changed = stored_plan != sources.plan or stored_division != division
         if stored_plan is not None and has_changed:
-            have_moved = sources.moves(committed.learners, stored_plan, stored_division)
+            have_moved = sources.moves(self._membership.histories, stored_plan, stored_division)
             if have_moved:
-                committed.warnings.add(
+                self._warnings.add(
                     WarningReason.PARTITIONS_CHANGED,
                     "learners have other partitions than in earlier rounds, so held-out rows may have been trained on",
                 )
             # A budget must also hold for code that takes its rows by context.partition from data that it finds itself.
-            if have_moved or stored_plan.moves(committed.learners, sources.plan):
+            if have_moved or stored_plan.moves(self._membership.histories, sources.plan):
                 self.cannot_know("rows have moved to learners whose budgets do not include what these rows have cost")
 
-        await committed.save_warnings()
+        await self._warnings.save()
         if has_changed:
-            await committed.in_store(lambda: committed.store.partitions.record(sources.plan, division))
+            await self._store_thread.run(lambda store: store.partitions.record(sources.plan, division))
 
     def cannot_know(self, why: str) -> None:
         """Record why more may have been spent than is reported. The list of warnings stores all reasons."""
         if self._spec is None:
             return
-        earlier_reasons = self._committed.unknown_privacy
+        earlier_reasons = self._warnings.unknown_privacy
         if why not in earlier_reasons:
             reasons = f"{earlier_reasons}; {why}" if earlier_reasons else why
-            self._committed.warnings.add(WarningReason.EARLIER_PRIVACY_UNKNOWN, reasons)
+            self._warnings.add(WarningReason.EARLIER_PRIVACY_UNKNOWN, reasons)
             self._update_gauges()
 
     async def charge_statistics(self) -> None:
@@ -163,7 +175,7 @@ class PrivacyAccount:
         assert self._spec is not None
         cost = statistics_cost(float(self._spec.epsilon), float(self._spec.delta))
         self._set_spent(self.spent.at_least(Spent(epsilon_of(cost, float(self._spec.delta)), cost)))
-        await self._committed.in_store(self._save)
+        await self._store_thread.run(self._save)
 
     def joined(self, learner: str, spec: FederationSpec) -> None:
         """Note that a learner that trains has joined. `spec` is the one in effect."""
@@ -220,11 +232,10 @@ class PrivacyAccount:
         assert self._spec is not None
         if self._spenders.may_have_spent(learner):
             return self.spent.divergences
-        store = self._committed.store
         divergences = as_divergences()
-        if store.earlier_uids:
+        if self._found.earlier_uids:
             # It may have taken part in the earlier federation under another name.
-            divergences = store.spent_before.divergences
+            divergences = self._found.spent_before.divergences
         if self._private_statistics:
             with suppress(BudgetSpentError):
                 divergences = np.maximum(
@@ -248,7 +259,7 @@ class PrivacyAccount:
             self._set_spent(self.spent.at_least(spent))
             if not self._saving:
                 self._saving = True
-                self._background.start(self._committed.in_store(self._save))
+                self._background.start(self._store_thread.run(self._save))
 
     def plan_round(self, plan: Plan, version: int) -> bool:
         """Return whether the budget allows a round from this version.
@@ -279,7 +290,7 @@ class PrivacyAccount:
         assert planned is not None
         self._set_spent(Spent(planned.after.spent_epsilon, planned.after.spent, planned.after.order))
         self._note_noise([planned.noise_multiplier])
-        await self._committed.in_store(self._save)
+        await self._store_thread.run(self._save)
         return planned
 
     def _note_noise(self, multipliers: Collection[float]) -> None:
@@ -288,8 +299,7 @@ class PrivacyAccount:
         noise_range = min(known), max(known)
         if noise_range != self._noise_range:
             self._noise_range = noise_range
-            store = self._committed.store
-            self._background.start(self._committed.in_store(lambda: store.privacy.write_noise_range(*noise_range)))
+            self._background.start(self._store_thread.run(lambda store: store.privacy.write_noise_range(*noise_range)))
 
     def _set_spent(self, spent: Spent) -> None:
         self.spent = spent
@@ -297,10 +307,10 @@ class PrivacyAccount:
 
     def _update_gauges(self) -> None:
         if self._spec is not None:
-            incomplete = bool(self._committed.unknown_privacy)
+            incomplete = bool(self._warnings.unknown_privacy)
             self._metrics.privacy(self._epsilon, float(self._spec.epsilon), incomplete=incomplete)
 
-    def _save(self) -> None:
+    def _save(self, store: Store) -> None:
         # Reset first, so that a later change is either in this write or in another one.
         self._saving = False
-        self._committed.store.privacy.write(self.spent)
+        store.privacy.write(self.spent)

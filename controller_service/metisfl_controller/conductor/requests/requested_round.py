@@ -22,10 +22,12 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.training.interface import RoundStatus
 from metisfl_controller.rounds.values.evaluation import Mean, Total
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.evaluations import Evaluations
+from metisfl_controller.state.parts.store_thread import StoreThread
 from metisfl_controller.state.privacy import Spent
 from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.state.requests import StoredRequest, write_request
+from metisfl_controller.state.warnings import WarningList
 
 
 @dataclass(eq=False)
@@ -84,7 +86,7 @@ class RequestedRound:
             pairs = zip_longest(task.privacy.divergences, parent_divergences, fillvalue=0.0)
             task.privacy.divergences[:] = map(max, pairs)
 
-    async def take_model(self, base_version: int, committed: CommittedState) -> Buffer:
+    async def take_model(self, base_version: int, store_thread: StoreThread) -> Buffer:
         """Store the request with the version number that its model will get, and hand over the model.
 
         Raises StateError.
@@ -94,32 +96,36 @@ class RequestedRound:
         self.model = None
         self.base_version = base_version
         stored = StoredRequest(request=self.asked, deadline_at=self.deadline_at, base_version=base_version)
-        await committed.in_store(lambda: write_request(committed.store.directory, stored))
+        await store_thread.run(lambda store: write_request(store.directory, stored))
         return model
 
-    async def end(self, ended: m.RequestEnded, committed: CommittedState) -> None:
+    async def end(self, ended: m.RequestEnded, store_thread: StoreThread) -> None:
         """Record the result or the failure of the request. Raises StateError."""
         base_version = ended.request.base_version
         if self.asked.train and not ended.failure and base_version is not None:
-            records = await committed.in_store(lambda: committed.store.history.rounds(base_version, 1))
+            records = await store_thread.read(lambda history: history.rounds(base_version, 1))
             self.record = records[0]
             if self.asked.planned_rounds is not None:
-                self.spent = await committed.in_store(committed.store.privacy.newest)
-                self.noise_range = await committed.in_store(committed.store.privacy.noise_range)
+                self.spent = await store_thread.run(lambda store: store.privacy.newest())
+                self.noise_range = await store_thread.run(lambda store: store.privacy.noise_range())
 
         # The parent shows the message, so it gets the parent's round number. Each of those rounds is two versions here.
         self.failure = re.sub(r"^round [0-9]+:", f"round {self.asked.round}:", ended.failure)
         self.ended = True
 
     def document(
-        self, committed: CommittedState, status: RoundStatus | None, works: Collection[WorkDocument]
+        self,
+        evaluations: Evaluations,
+        warnings: WarningList,
+        status: RoundStatus | None,
+        works: Collection[WorkDocument],
     ) -> RequestedRoundDocument:
         """Describe the request's progress for the aggregator.
 
         `status` is that of the current round, and `works` is the long work of the group's learners.
         """
-        metrics = {} if self.base_version is None else committed.version_metrics.get(self.base_version, {})
-        version_of_totals, totals = committed.totals.get(MetricSource.LEARNERS, (None, {}))
+        metrics = {} if self.base_version is None else evaluations.version_metrics.get(self.base_version, {})
+        version_of_totals, totals = evaluations.totals.get(MetricSource.LEARNERS, (None, {}))
         if version_of_totals != self.base_version:
             totals = {}
 
@@ -134,7 +140,7 @@ class RequestedRound:
             seconds_left=max(estimates) if works and len(estimates) == len(works) else None,
             evaluate=self.asked.evaluate,
             evaluation=_evaluation_summary(metrics, totals) if metrics or totals else None,
-            warnings=list(committed.warnings) if self.ended or works else [],
+            warnings=list(warnings) if self.ended or works else [],
             result=_training_summary(self.record, self.spent, self.noise_range) if self.record else None,
             budget_spent=self.budget_spent and bool(self.failure),
         )

@@ -14,6 +14,7 @@ from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.values.tasks import Kind
+from metisfl_controller.state.parts.store_thread import StoreThread
 
 
 @dataclass(eq=False)
@@ -25,6 +26,7 @@ class RoundRequests:
     """The last request. Always None in a federation without a parent."""
     machine: Machine
     versions: Versions
+    store_thread: StoreThread
     handle: Callable[[m.Event], None]
     background: Background
     clock: Clock
@@ -61,10 +63,10 @@ class RoundRequests:
 
     async def _take_model(self, requested: RequestedRound, base_version: int) -> None:
         """Commit the request's model as `base_version`, and report the result to the state machine."""
-        model = await requested.take_model(base_version, self.versions.committed)
+        model = await requested.take_model(base_version, self.store_thread)
         self.handle(await self.versions.take(base_version, model, keep=self.machine.versions))
 
     async def _end_request(self, requested: RequestedRound, ended: m.RequestEnded) -> None:
-        await requested.end(ended, self.versions.committed)
+        await requested.end(ended, self.store_thread)
         if ended.failure:
             self.log.error("the requested round has failed: %s", ended.failure, extra={"id": requested.asked.id})

@@ -25,7 +25,8 @@ from metisfl_controller.conductor.summation.masking_steps import StepEncoder, ev
 from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.training.masked import messages as masks
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.store_thread import StoreThread
+from metisfl_controller.state.store import Store
 
 DOMINANT_FRACTION = 0.9
 """From this fraction of a sum's weight on, the other updates hardly hide a learner's own."""
@@ -37,15 +38,15 @@ Updates whose size varies a lot are therefore soon sent with all 32 bits.
 """
 
 
-async def stored_progress(committed: CommittedState) -> masks.SumStored | masks.SumDiscarded | None:
+async def stored_progress(store_thread: StoreThread) -> masks.SumStored | masks.SumDiscarded | None:
     """Return whether an earlier controller has stored or discarded the masked sum of an uncommitted round.
 
     The result is an event for the state machine, or None if there is no such sum. Raises StateError.
     """
-    masked_sum = await committed.in_store(committed.store.masked_sum)
+    masked_sum = await store_thread.run(Store.masked_sum)
     if masked_sum is None:
         return None
-    is_readable = await committed.in_store(committed.store.can_read_masked_sum)
+    is_readable = await store_thread.run(Store.can_read_masked_sum)
     return masks.SumStored(masked_sum) if is_readable else masks.SumDiscarded(masked_sum.commit)
 
 
@@ -68,11 +69,13 @@ class MaskedSummation(Summation):
         self._shared = shared
         self._versions = versions
         self._engine = versions.engine
-        self._committed = versions.committed
+        self._model_format = versions.model_format
+        self._store_thread = versions.store_thread
+        self._warnings = versions.warnings
         self._connections = connections
         self._background = background
         self._steps = StepEncoder()
-        self._packs = self._committed.transport.packs and not spec.aggregation.deterministic
+        self._packs = self._model_format.transport.packs and not spec.aggregation.deterministic
         self._headroom = float(ROOM)
         self._roster: Roster | None = None
         """The roster of the latest session."""
@@ -89,8 +92,7 @@ class MaskedSummation(Summation):
         if not isinstance(progress, masks.SumStored):
             return
         masked = progress.masked
-        committed = self._committed
-        stored_sum = await committed.in_store(lambda: committed.store.read_masked_sum(committed.allocate))
+        stored_sum = await self._store_thread.run(lambda store: store.read_masked_sum(self._model_format.allocate))
 
         # Begin the round again in the format of the sum's session, and put the stored sum in place of the empty one.
         await self._engine.begin(self._rule, self._versions.serving.base)
@@ -103,7 +105,7 @@ class MaskedSummation(Summation):
     async def begin(self) -> None:
         # Updates that an abandoned attempt had accepted are not in any version.
         self._versions.accepted.clear()
-        await self._committed.in_store(self._committed.store.discard_masked_sum)
+        await self._store_thread.run(Store.discard_masked_sum)
 
     def execute(self, command: m.SummationCommand) -> None:
         """Send a step of the protocol to a learner, or begin to store the sum. A new roster begins a new session."""
@@ -127,13 +129,11 @@ class MaskedSummation(Summation):
 
         Returns the background task that tells the rule about the format.
         """
-        committed = self._committed
         self._roster = roster
-        assert committed.layout is not None
-        packing = packing_of(committed.layout, shifts, roster.session)
-        sections = masked_sections(committed.layout, packing)
-        if sections != committed.uploads:
-            committed.uploads = sections
+        layout = self._model_format.layout
+        assert layout is not None
+        packing = packing_of(layout, shifts, roster.session)
+        self._model_format.expect_uploads(masked_sections(layout, packing))
         return self._background.start(self._versions.in_turn(lambda: self._rule.expect(packing)))
 
     def receive(self, learner: str, reply: pb.MaskingReply) -> None:
@@ -162,7 +162,7 @@ class MaskedSummation(Summation):
         if self._shared is not None:
             masked = replace(masked, planned_examples=self._shared.planned_examples)
         content = await self._versions.after_all_folds(self._rule.masked_sum)
-        await self._committed.in_store(lambda: self._committed.store.write_masked_sum(masked, content))
+        await self._store_thread.run(lambda store: store.write_masked_sum(masked, content))
         self._connections.handle(masks.SumStored(masked))
 
     async def _remove_masks(self, command: masks.RemoveMasks) -> None:
@@ -172,9 +172,7 @@ class MaskedSummation(Summation):
         for position in sorted(command.unmasking.wrong):
             learner = masked.tasks[position].learner
             message = "a wrong share was left out; check this learner"
-            self._committed.warnings.add(
-                WarningReason.WRONG_SHARE, message, learner=learner, round=masked.commit.number
-            )
+            self._warnings.add(WarningReason.WRONG_SHARE, message, learner=learner, round=masked.commit.number)
 
         contributions = [
             Summand(relative_weight(report.examples, masked.largest_examples), report.batches)
@@ -205,7 +203,7 @@ class MaskedSummation(Summation):
         largest_weight, learner = max(zip(weights, learners, strict=True))
         fraction = largest_weight / sum(weights)
         if fraction >= DOMINANT_FRACTION:
-            self._committed.warnings.add(
+            self._warnings.add(
                 WarningReason.DOMINANT_WEIGHT,
                 f"this learner has {100 * fraction:.5g} % of the weight of the masked sum, so the sum reveals most of "
                 "its update; add learners of its size, or use aggregation.weighting: Participants",

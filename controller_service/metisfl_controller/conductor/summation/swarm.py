@@ -40,7 +40,8 @@ class SwarmSummation(Summation):
     def __init__(self, versions: Versions, connections: Connections) -> None:
         self._versions = versions
         self._uploads = versions.uploads
-        self._committed = versions.committed
+        self._model_format = versions.model_format
+        self._warnings = versions.warnings
         self._connections = connections
         self._rule = _Merged()
         self._merger = ""
@@ -86,14 +87,14 @@ class SwarmSummation(Summation):
             deadline_seconds=max(0.001, command.seconds),
             updates=[pb.StoredUpdate(task_id=str(update), weight=weight) for update, weight in command.weights.items()],
         )
-        self._committed.tell(message)
+        self._model_format.tell(message)
         self._versions.log.info("asked to merge", extra={"learner": task.learner, "round": round_number})
         self._connections.send(task.learner, message)
 
     def _end_turn(self, reason: WarningReason, task: TaskId, why: str) -> None:
         """End the merging learner's access to the updates, and add a warning about `task`."""
         self._merger = ""
-        self._committed.warnings.add(reason, why, learner=task.learner, round=task.base_version + 1)
+        self._warnings.add(reason, why, learner=task.learner, round=task.base_version + 1)
 
     @asynccontextmanager
     async def update(self, learner: str, task_id: str) -> AsyncIterator[Download | None]:

@@ -35,6 +35,7 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.registry import Learner
 from metisfl_controller.state.statistics import StoredSum
+from metisfl_controller.state.store import Store
 
 _CENSUS = Census().to_json()
 _OBJECTING = Census(objecting=True).to_json()
@@ -70,7 +71,6 @@ class Analyses(SumsHost[Asked]):
         self._masked = spec.has_secure_aggregation
         self._declaration = table_of(spec) + analyses_json(spec.analyses)
         self._sharing = self._connections.registry.sources.sharing_data()
-        self._stored = self._committed.store.analyses
         self._step: Step | None = None
         self._own_census: dict[str, Summands] = {}
         """Each learner's part of the census. It is empty with masks, and after a restart."""
@@ -96,17 +96,17 @@ class Analyses(SumsHost[Asked]):
         return f"{text}; waiting for {missing}, because all steps need the same learners" if missing else text
 
     def last_task(self) -> pb.SumTask | None:
-        outcome = self._committed.outcome
+        outcome = self._results.outcome
         return None if outcome is None else pb.SumTask(end=pb.SumsEnd(stop=task_messages.stop_message(outcome).reason))
 
     async def start(self) -> None:
         """Continue where an earlier controller has stopped, or begin. Raises StateError."""
-        census = await self._committed.in_store(lambda: self._stored.resume(self._declaration))
+        census = await self._store_thread.run(lambda store: store.analyses.resume(self._declaration))
         if census is not None:
             self.rounds.sums[_CENSUS] = census
         else:
             self._withdraw_earlier_warnings()
-        self.document = await self._committed.in_store(self._stored.results)
+        self.document = await self._store_thread.run(lambda store: store.analyses.results())
         self._begin(self._run)
 
     async def _group_total(self, question: Asked) -> Summands:
@@ -134,7 +134,7 @@ class Analyses(SumsHost[Asked]):
                 if not self.has_begun or self._missing_contributors:
                     break
 
-        await self._committed.save_warnings()
+        await self._warnings.save()
         if failures:
             message = "; ".join(shortened(failures, 3, " without a result"))
             self._connections.handle(m.Concluded(False, RunReason.ANALYSIS_FAILED, message))
@@ -156,7 +156,7 @@ class Analyses(SumsHost[Asked]):
         result = self._with_shared_problems(result)
 
         result_json = self._result_json(entry, result)
-        await self._committed.in_store(partial(self._stored.write, position, entry.name, result=result_json))
+        await self._store_thread.run(lambda store: store.analyses.write(position, entry.name, result=result_json))
         self.document = AnalysesDocument({**self.document.root, entry.name: result})
         seconds = monotonic() - began_at
         self._log.info("analysis %s has its result after %s in %.2f s", entry.name, plural(steps, "step"), seconds)
@@ -165,14 +165,17 @@ class Analyses(SumsHost[Asked]):
         self, position: int, entry: AnalysisSpec, runner: AnalysisRunner
     ) -> tuple[AnalysisResult, int]:
         """Ask the questions of an analysis, from the stored one on. Returns the result and the number of steps."""
-        write = partial(self._stored.write, position, entry.name)
-        stored_question = await self._committed.in_store(lambda: self._stored.question(entry.name))
+
+        def write(question: str, store: Store) -> None:
+            store.analyses.write(position, entry.name, question=question)
+
+        stored_question = await self._store_thread.run(lambda store: store.analyses.question(entry.name))
         step = Step.model_validate_json(stored_question) if stored_question else None
         # An analysis that was stored without the rules on disclosure, as by release 0.3.0, begins again.
         if step is None or step.lacks_rules(entry):
             step = await self._first_step(runner)
         while True:
-            storing = asyncio.create_task(self._committed.in_store(partial(write, question=step.to_json())))
+            storing = asyncio.create_task(self._store_thread.run(partial(write, step.to_json())))
             try:
                 # A user's analysis may compute another question from the same total, so its question is stored before
                 # it is asked. After a crash, a built-in one may repeat a step, and arrives at the same question.
@@ -190,7 +193,7 @@ class Analyses(SumsHost[Asked]):
     def _with_shared_problems(self, result: AnalysisResult) -> AnalysisResult:
         """Return the result with the federation's warnings that concern all results."""
         messages_by_reason = {
-            warning.reason: warning.message for warning in self._committed.warnings if warning.reason in _OF_ALL_RESULTS
+            warning.reason: warning.message for warning in self._warnings if warning.reason in _OF_ALL_RESULTS
         }
         shared_problems = [
             Problem(reason=ProblemReason(reason), message=message) for reason, message in messages_by_reason.items()
@@ -318,16 +321,16 @@ class Analyses(SumsHost[Asked]):
         if question == _CENSUS:
             self._warn_of_absent(WarningReason.ANALYSES_INCOMPLETE, "analyses", stored.contributors)
             if self._repeated_rows:
-                self._committed.warnings.add(Fault.ROWS_REPEATED, self._repeated_rows)
-            await self._committed.save_warnings()
-            await self._committed.in_store(lambda: self._stored.write_census(self._declaration, stored))
+                self._warnings.add(Fault.ROWS_REPEATED, self._repeated_rows)
+            await self._warnings.save()
+            await self._store_thread.run(lambda store: store.analyses.write_census(self._declaration, stored))
 
     def _withdraw_earlier_warnings(self) -> None:
         """Withdraw the warnings about earlier results. After a change of the spec, all results are computed again, and
         must not repeat what applied to the old ones."""
-        for warning in self._committed.warnings:
+        for warning in self._warnings:
             if warning.reason in (*_OF_ALL_RESULTS, _EARLIER_SUMMARY):
-                self._committed.warnings.withdraw(warning.reason, warning.learner)
+                self._warnings.withdraw(warning.reason, warning.learner)
 
     @property
     def _repeated_rows(self) -> str:

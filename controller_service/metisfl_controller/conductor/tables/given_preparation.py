@@ -14,7 +14,8 @@ from metisfl.wire.model_files import preparation_in, read_preparation
 from metisfl.wire.tensor_files import read_header
 from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.store_thread import StoreThread
 
 
 class GivenPreparation:
@@ -26,20 +27,22 @@ class GivenPreparation:
     def __init__(
         self,
         table: TableSpec,
-        committed: CommittedState,
+        store_thread: StoreThread,
+        checkpoints: Checkpoints,
         handle: Callable[[m.Event], None],
         statistics: Statistics | None = None,
     ) -> None:
         self._statistics = statistics
         self._table = table
-        self._committed = committed
+        self._store_thread = store_thread
+        self._checkpoints = checkpoints
         self._handle = handle
         self._settled = asyncio.Event()
 
     @property
     def for_join(self) -> str:
         """The value of JoinResponse.preparation, as JSON. It is empty if the model cannot be used."""
-        return self._committed.store.preparation
+        return self._checkpoints.preparation
 
     async def settled(self) -> None:
         """Wait until `read` has ended, with or without a preparation."""
@@ -51,12 +54,11 @@ class GivenPreparation:
         Without either, nothing is stored. If the model is unusable, the state machine gets InitialModelUnusable.
         In every case, the calls that wait in `settled` continue afterwards.
         """
-        committed = self._committed
-        latest = committed.latest
+        latest = self._checkpoints.latest
         try:
             if latest is not None:
                 # After a restart, the model is already in the state directory.
-                model_preparation = await committed.in_store(lambda: read_preparation(committed.store.path(latest)))
+                model_preparation = await self._store_thread.run(lambda store: read_preparation(store.path(latest)))
             else:
                 model_files = None if given is None else await given
                 if model_files is None:
@@ -65,7 +67,7 @@ class GivenPreparation:
                 model_preparation = preparation_in(header.metadata or {})
 
             if self._statistics is None:
-                committed.store.preparation = Preparation.for_model(self._table, model_preparation).to_json()
+                self._checkpoints.take_preparation(Preparation.for_model(self._table, model_preparation).to_json())
             else:
                 self._statistics.keep_scaling(model_preparation)
         except (ValueError, TypeError) as error:

@@ -13,14 +13,16 @@ from metisfl.tables.questions import Question
 from metisfl.text import listed
 from metisfl.wire.sums import SumError, Summands
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.found_at_start import FoundAtStart
+from metisfl_controller.state.warnings import WarningList
 
 
 @dataclass(frozen=True)
 class PrivateStatistics:
     spec: FederationSpec
     account: PrivacyAccount
-    committed: CommittedState
+    found: FoundAtStart
+    warnings: WarningList
 
     async def collect(self, total: Callable[[Question], Awaitable[Summands]]) -> StatisticsDocument:
         """Ask both questions, and return the statistics. `total` adds up the answers to a question. Raises SumError and
@@ -43,7 +45,7 @@ class PrivateStatistics:
 
         noisy_columns = [f"'{column.name}'" for column in document.columns if column.too_few_rows]
         if noisy_columns:
-            self.committed.warnings.add(
+            self.warnings.add(
                 WarningReason.STATISTICS_TOO_NOISY,
                 "the noise is larger than the spread of these columns, so their scale is only an upper bound: "
                 f"{listed(noisy_columns)}; narrower bounds, fewer columns or more rows help",
@@ -52,11 +54,10 @@ class PrivateStatistics:
 
     def _training_plan(self) -> TrainingPlan:
         training = self.spec.training
-        store = self.committed.store
         return TrainingPlan(
             rounds=self.spec.termination.max_rounds,
             batch_size=training.batch_size,
             epochs=training.epochs_or_default,
             steps=training.steps,
-            divergences=store.spent_before.divergences.tolist() if store.earlier_uids else [],
+            divergences=self.found.spent_before.divergences.tolist() if self.found.earlier_uids else [],
         )

@@ -54,10 +54,11 @@ class Statistics(SumsHost[Question]):
 
     def __init__(self, table: TableSpec, services: Services, private: PrivateStatistics | None) -> None:
         super().__init__(services)
+        self._checkpoints = services.checkpoints
         self._private = private
         self.table = table
         self.document: StatisticsDocument | None = None
-        self.splits = Splits(self._committed)
+        self.splits = Splits(services.store_thread, services.warnings)
         self._json = ""
         self._trained: Preparation | None = None
         # Exact statistics of an earlier federation must not pass for private ones.
@@ -72,7 +73,6 @@ class Statistics(SumsHost[Question]):
             },
             exclude_none=True,
         )
-        self._stored = self._committed.store.statistics
 
     @property
     def pending(self) -> bool:
@@ -91,7 +91,7 @@ class Statistics(SumsHost[Question]):
         return f"collecting statistics: {self._attendance}"
 
     def last_task(self) -> pb.SumTask | None:
-        if (outcome := self._committed.outcome) is not None:
+        if (outcome := self._results.outcome) is not None:
             return pb.SumTask(end=pb.SumsEnd(statistics=self._json, stop=stop_message(outcome).reason))
         if self.for_join or not self.table.has_statistics:
             return pb.SumTask(end=pb.SumsEnd())
@@ -99,9 +99,9 @@ class Statistics(SumsHost[Question]):
 
     async def start(self) -> None:
         """Load the statistics of an earlier controller, or begin to collect them. Raises StateError."""
-        await self.splits.start(self.table.person)
-        stored_json = await self._committed.in_store(lambda: self._stored.statistics(self._declaration))
-        self.rounds.sums = await self._committed.in_store(lambda: self._stored.sums(self._declaration))
+        await self.splits.start(self.table.person, has_ended=self._results.outcome is not None)
+        stored_json = await self._store_thread.run(lambda store: store.statistics.statistics(self._declaration))
+        self.rounds.sums = await self._store_thread.run(lambda store: store.statistics.sums(self._declaration))
 
         document = None
         if stored_json and self.table.has_statistics:
@@ -170,7 +170,7 @@ class Statistics(SumsHost[Question]):
         total = await self._total(RowsOfPersons())
         counted_rows = total.wide[0]
         if counted_rows != rows:
-            self._committed.warnings.add(
+            self._warnings.add(
                 WarningReason.PERSONS_NOT_COUNTED,
                 "a learner was lost before it said how many rows its persons have, so a count, a bin or a mean can be "
                 f"that of fewer than table.minCount ({min_count}) persons; review the statistics and the "
@@ -194,7 +194,7 @@ class Statistics(SumsHost[Question]):
             effect = "merge these with others"
             if any(column.values is None and column.name in names for column in self.table.columns):
                 effect += ", or have only the magnitude of a numeric column, so that training scales it coarsely"
-            self._committed.warnings.add(
+            self._warnings.add(
                 WarningReason.VALUES_MERGED,
                 f"fewer than minContributors ({minimum}) sites have some values of "
                 f"{listed([repr(name) for name in names])}, so the statistics {effect}; these sites "
@@ -215,9 +215,9 @@ class Statistics(SumsHost[Question]):
 
         reason = WarningReason.STATISTICS_INCOMPLETE
         content_in_words = _CONTENTS.get(question.kind)
-        if content_in_words and self._committed.warnings.get(reason, "") is None:
+        if content_in_words and self._warnings.get(reason, "") is None:
             self._warn_of_absent(reason, content_in_words, self.rounds.sums[question.to_json()].contributors)
-        await self._committed.save_warnings()
+        await self._warnings.save()
         return total
 
     async def _without_rare_columns(self, question: Question) -> tuple[Question, Quorum]:
@@ -280,8 +280,8 @@ class Statistics(SumsHost[Question]):
             pending_request.cancel()
 
         self._warn_of_left_out(document, ignored)
-        await self._committed.save_warnings()
-        await self._committed.in_store(lambda: self._stored.commit(self._declaration, document.for_learners()))
+        await self._warnings.save()
+        await self._store_thread.run(lambda store: store.statistics.commit(self._declaration, document.for_learners()))
 
         replaces_earlier_statistics = self.document is not None
         self._use(document)
@@ -304,7 +304,7 @@ class Statistics(SumsHost[Question]):
             document = with_scaling_of(self._trained, self.table, document)
         self._json = "" if document is None else document.for_learners()
         if not self.pending and self.table.statistics is not StatisticsMode.ONLY:
-            self._committed.store.preparation = Preparation.of(self.table, document).to_json()
+            self._checkpoints.take_preparation(Preparation.of(self.table, document).to_json())
 
     def _conclude(self) -> None:
         """End a federation that only collects statistics. In any other, end the learners' Sums calls."""
@@ -328,14 +328,14 @@ class Statistics(SumsHost[Question]):
             )
             if ignored:
                 rule += f"; the model ignores {listed(map(repr, ignored))}, which cannot be scaled without statistics"
-            self._committed.warnings.add(
+            self._warnings.add(
                 WarningReason.VALUES_WITHHELD,
                 f"some learners have fewer than table.minCount ({self.table.min_count}) values in a column, and are "
                 f"not in its statistics: {listed(incomplete_columns)}{rule}",
             )
 
     async def _save(self, question: str, stored: StoredSum) -> None:
-        await self._committed.in_store(lambda: self._stored.write_sum(self._declaration, question, stored))
+        await self._store_thread.run(lambda store: store.statistics.write_sum(self._declaration, question, stored))
 
 
 def _columns_to_warn_of(table: TableSpec, rare_values: dict[str, list[bool]]) -> list[str]:

@@ -1,6 +1,7 @@
 """Chooses what the controller does for a federation's table."""
 
 from dataclasses import dataclass
+from functools import partial
 
 from metisfl.spec import FederationSpec
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
@@ -9,6 +10,7 @@ from metisfl_controller.conductor.tables.given_preparation import GivenPreparati
 from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
 from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.conductor.tables.sums.host import Services
+from metisfl_controller.state.parts.found_at_start import FoundAtStart
 
 
 @dataclass(frozen=True)
@@ -20,23 +22,24 @@ class TableWork:
     given_preparation: GivenPreparation | None = None
 
     @classmethod
-    def of(cls, spec: FederationSpec, services: Services, privacy: PrivacyAccount) -> TableWork:
+    def of(cls, spec: FederationSpec, services: Services, privacy: PrivacyAccount, found: FoundAtStart) -> TableWork:
         """Create the work that the spec asks for."""
         if spec.analyses is not None:
             return cls(analyses=Analyses(spec, services))
         table = spec.derived_table
         if table is None:
             return cls()
-        committed = services.connections.committed
+        given_preparation = partial(
+            GivenPreparation, table, services.store_thread, services.checkpoints, services.connections.handle
+        )
         if spec.evaluates_only:
-            return cls(given_preparation=GivenPreparation(table, committed, services.connections.handle))
-        private = PrivateStatistics(spec, privacy, committed) if table.is_private else None
+            return cls(given_preparation=given_preparation())
+        private = PrivateStatistics(spec, privacy, found, services.warnings) if table.is_private else None
         statistics = Statistics(table, services, private)
         # A group gets its scaling from its parent.
         if spec.parent is not None or not (table.has_statistics and spec.kind.facts.has_rounds):
             return cls(statistics=statistics)
-        given = GivenPreparation(table, committed, services.connections.handle, statistics)
-        return cls(statistics=statistics, given_preparation=given)
+        return cls(statistics=statistics, given_preparation=given_preparation(statistics))
 
     @property
     def sums(self) -> Analyses | Statistics | None:

@@ -17,8 +17,10 @@ from metisfl_controller.aggregation.kernels import conversions
 from metisfl_controller.aggregation.mapped import tiles
 from metisfl_controller.conductor.versions.held_models import Held, HeldModels
 from metisfl_controller.conductor.versions.served_versions import ServedVersions
-from metisfl_controller.state.committed import CommittedState
-from metisfl_controller.state.records import DiskFailedError, StoredVersion
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.model_format import ModelFormat
+from metisfl_controller.state.parts.store_thread import StoreThread
+from metisfl_controller.state.records import DiskFailedError
 from metisfl_controller.transfers.chunks import Join, bytes_of
 from metisfl_controller.transfers.downloads import GlobalModel
 
@@ -48,7 +50,9 @@ class Serving:
     """
 
     engine: Engine
-    committed: CommittedState
+    model_format: ModelFormat
+    checkpoints: Checkpoints
+    store_thread: StoreThread
     on_request: bool = False
     in_process: bool = False
     join: Join = bytes_of
@@ -60,8 +64,8 @@ class Serving:
     """Named and unrounded models, which are read on request, by their name and by whether they are unrounded."""
 
     def __post_init__(self) -> None:
-        transport = self.committed.transport
-        held = HeldModels(self.committed.allocate, transport.packer, self.join) if transport.holds else None
+        transport = self.model_format.transport
+        held = HeldModels(self.model_format.allocate, transport.packer, self.join) if transport.holds else None
         self.served = ServedVersions(self._read_back, held)
 
     async def encode(
@@ -72,13 +76,13 @@ class Serving:
         `control` is the control variate to send with it. `given` says that an aggregator has supplied the model. Raises
         CodecError if the codec cannot represent the model.
         """
-        sections = self.committed.download_of(version)
-        transport = self.committed.transport
+        sections = self.model_format.download_of(version)
+        transport = self.model_format.transport
         encoding = sections.model
 
         # The previous base is no longer needed, because its round has closed.
         self.base = None
-        content = await self._in_codec(encoding, model, self.committed.allocate)
+        content = await self._in_codec(encoding, model, self.model_format.allocate)
         # A mean of finite models is finite. A model plus a mean of updates may not be, and neither may its narrower
         # form.
         if transport.updates and (flaw := await self.engine.flaw(encoding, content)):
@@ -92,24 +96,23 @@ class Serving:
         held = await self.served.held.following(version, sections, *contents)
         return Encoded(model, travelling, held)
 
-    def begin(self, stored: StoredVersion, version: Encoded, *, keep_base: bool) -> None:
+    def begin(self, version: Encoded, *, keep_base: bool) -> None:
         """Serve a committed version as the newest one.
 
         Its model becomes the `base` if learners upload differences, or if `keep_base` is set.
         """
-        if keep_base or self.committed.transport.updates:
+        if keep_base or self.model_format.transport.updates:
             self.base = version.model
-        self.committed.latest = stored
         self.served.add(version.travelling)
         if self.served.held is not None and version.held is not None:
             self.served.held.add(version.held)
 
     async def make_room(self) -> None:
         """Free the newest version for the next one, if the memory holds only one. It is then served from its file."""
-        layout, latest, newest = self.committed.layout, self.committed.latest, self.served.newest
+        layout, latest, newest = self.model_format.layout, self.checkpoints.latest, self.served.newest
         assert layout is not None
         assert latest is not None
-        if newest is not None and latest.stored and self.committed.memory.holds_one_model(layout):
+        if newest is not None and latest.stored and self.model_format.memory.holds_one_model(layout):
             await newest.keep_checksums()
             self.served.free(newest.version)
 
@@ -130,10 +133,10 @@ class Serving:
 
     async def check_named(self, models: Mapping[str, Buffer]) -> None:
         """Raise CodecError if a named model is outside the range of Float16, the only codec with a narrow range."""
-        if not models or (encoding := self.committed.download_of(1).model).codec is not Codec.FLOAT16:
+        if not models or (encoding := self.model_format.download_of(1).model).codec is not Codec.FLOAT16:
             return
         for name, model in models.items():
-            content = await self._in_codec(encoding, model, self.committed.allocate_mapped)
+            content = await self._in_codec(encoding, model, self.model_format.allocate_mapped)
             if flaw := await self.engine.flaw(encoding, content):
                 raise CodecError(f"'{name}': {_encoding_error(encoding, flaw)}")
 
@@ -144,31 +147,31 @@ class Serving:
 
     async def _read_back(self, version: int, name: str = GLOBAL_MODEL) -> GlobalModel | None:
         """Encode a version from its file, with the same result as before. Raises StateError."""
-        with disk_errors(self.committed.store.directory, DiskFailedError):
-            model = await self.committed.read_mapped(ModelId(version, name))
+        with disk_errors(self.store_thread.directory, DiskFailedError):
+            model = await self.checkpoints.read_mapped(ModelId(version, name))
             if model is None:
                 return None
 
-            sections = self.committed.download_of(version)
-            transport = self.committed.transport
-            contents = [await self._in_codec(sections.model, model, self.committed.allocate_mapped)]
+            sections = self.model_format.download_of(version)
+            transport = self.model_format.transport
+            contents = [await self._in_codec(sections.model, model, self.model_format.allocate_mapped)]
             if sections.control is not None:
                 # Learners do not train from older versions, but only evaluate them, which needs no control variate.
-                contents.append(await asyncio.to_thread(self.committed.allocate_mapped, sections.control.nbytes))
+                contents.append(await asyncio.to_thread(self.model_format.allocate_mapped, sections.control.nbytes))
             return GlobalModel(version, sections, contents, transport.packer, on_demand=self.in_process)
 
     async def _read_unrounded(self, version: int, name: str) -> GlobalModel | None:
         """Return a version in full precision. A mapped file is preferred to the base, which a slow download would keep
         in memory. Raises StateError."""
-        latest = self.committed.latest
+        latest = self.checkpoints.latest
         base = self.base if latest is not None and latest.version == version and name == GLOBAL_MODEL else None
-        with disk_errors(self.committed.store.directory, DiskFailedError):
-            mapped_model = await self.committed.read_mapped(ModelId(version, name))
+        with disk_errors(self.store_thread.directory, DiskFailedError):
+            mapped_model = await self.checkpoints.read_mapped(ModelId(version, name))
         model = base if mapped_model is None else mapped_model
         if model is None:
             return None
-        sections = self.committed.download_of(version).unrounded()
-        return GlobalModel(version, sections, [model], self.committed.transport.packer, on_demand=self.in_process)
+        sections = self.model_format.download_of(version).unrounded()
+        return GlobalModel(version, sections, [model], self.model_format.transport.packer, on_demand=self.in_process)
 
     async def may_hide_change(self, model: Buffer) -> bool:
         """Return whether `model` differs from the newest version, but the codec may round both to the same download.
@@ -176,7 +179,7 @@ class Serving:
         Call this before `encode`, which frees the newest version.
         """
         base = self.base
-        if base is None or self.committed.transport.codec.for_downloads.lossless:
+        if base is None or self.model_format.transport.codec.for_downloads.lossless:
             return False
         return await self.engine.run(lambda: _differ(model, base))
 

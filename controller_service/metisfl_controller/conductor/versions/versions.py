@@ -30,10 +30,15 @@ from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
-from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.given_model import read_given_model
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.membership import Membership
+from metisfl_controller.state.parts.model_format import ModelFormat
+from metisfl_controller.state.parts.store_thread import StoreThread
 from metisfl_controller.state.records import RoundRecord, StateError, StoredVersion, TaskWeight
 from metisfl_controller.state.rule_states import StoredState
+from metisfl_controller.state.store import Store
+from metisfl_controller.state.warnings import WarningList
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.downloads import GlobalModel
 from metisfl_controller.transfers.uploads import Upload, Uploads
@@ -47,7 +52,11 @@ class Versions:
     engine: Engine
     uploads: Uploads
     accepted: MutableMapping[TaskId, TrainingReport]
-    committed: CommittedState
+    model_format: ModelFormat
+    checkpoints: Checkpoints
+    membership: Membership
+    store_thread: StoreThread
+    warnings: WarningList
     serving: Serving
     metrics: ControllerMetrics
     clock: Clock
@@ -83,7 +92,7 @@ class Versions:
         layout = upload.sections.model.layout
         model = self.uploads.keep(upload)
         try:
-            self.committed.take_layout(layout, upload.unsent)
+            self.model_format.take_layout(layout, upload.unsent)
             await self._commit_initial(layout, model, upload.unsent, ModelOrigin.UNTRAINED, task.learner)
         except (CodecError, LayoutError) as error:
             return m.AggregationFailed(f"the initial model: {error}")
@@ -94,30 +103,27 @@ class Versions:
         self, files: list[BinaryIO], layout: Layout, unsent: UnsentTensors, ties: Mapping[str, str]
     ) -> m.Committed | m.InitialModelUnusable:
         """Commit safetensors files as version 0, with the layout of a learner's model: see `read_given_model`."""
-        committed = self.committed
         try:
-            committed.take_layout(layout, unsent)
-            model, unsent, skipped_tensors, file_input_names = await committed.in_store(
-                lambda: read_given_model(files, layout, unsent, ties, committed.allocate, committed.store.frozen)
+            self.model_format.take_layout(layout, unsent)
+            model, unsent, skipped_tensors, file_input_names = await self.store_thread.run(
+                lambda store: read_given_model(files, layout, unsent, ties, self.model_format.allocate, store.frozen)
             )
 
-            if differences := file_input_names.difference(committed.input_names):
+            if differences := file_input_names.difference(self.model_format.input_names):
                 raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
-            committed.input_names = file_input_names.extended_by(committed.input_names)
+            self.model_format.take_input_names(file_input_names.extended_by(self.model_format.input_names))
 
             metadata = read_header(files[0]).metadata or {}
             file_preparation = preparation_in(metadata)
-            if file_preparation and committed.store.preparation:
-                change = change_of(file_preparation, committed.store.preparation)
+            if file_preparation and self.checkpoints.preparation:
+                change = change_of(file_preparation, self.checkpoints.preparation)
                 if change:
-                    committed.warnings.add(WarningReason.SCALING_CHANGED, f"spec.initialModel {change}")
+                    self.warnings.add(WarningReason.SCALING_CHANGED, f"spec.initialModel {change}")
             if skipped_tensors:
-                committed.warnings.add(
-                    WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped_tensors}"
-                )
+                self.warnings.add(WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped_tensors}")
 
             # Reading the file may have changed what is known about the unsent tensors.
-            committed.take_layout(layout, unsent)
+            self.model_format.take_layout(layout, unsent)
             await self._commit_initial(layout, model, unsent, origin_in(metadata) or ModelOrigin.GIVEN)
         except ValueError as error:  # also CodecError and LayoutError
             return m.InitialModelUnusable(f"the initial model does not fit the learners' model: {error}")
@@ -130,8 +136,8 @@ class Versions:
         await self.compile_for(layout)
         rule = await self._make_rule()
         version = await self.serving.encode(0, model, rule.control())
-        stored = await self.committed.commit_initial(layout, model, unsent, origin)
-        self.serving.begin(stored, version, keep_base=rule.needs_base)
+        await self.checkpoints.commit_initial(layout, model, unsent, origin)
+        self.serving.begin(version, keep_base=rule.needs_base)
         self.log.info("initial model committed", extra={"learner": learner, "parameters": layout.parameters})
 
     async def take(self, number: int, model: Buffer, keep: Set[int]) -> m.Committed | m.AggregationFailed:
@@ -139,13 +145,11 @@ class Versions:
 
         `keep` are the earlier versions whose files are still needed.
         """
-        committed = self.committed
         rule = self._rule
         started_at = self.clock()
-        assert committed.layout is not None
+        assert self.model_format.layout is not None
         assert rule is not None
-        layout = committed.layout
-        store = committed.store
+        layout = self.model_format.layout
 
         # Updates that an abandoned round had accepted are not in any version.
         self.accepted.clear()
@@ -154,7 +158,9 @@ class Versions:
         except CodecError as error:
             return m.AggregationFailed(f"the given model: {error}")
 
-        stored = await committed.in_store(lambda: store.write_model(number, layout, model, committed.input_names))
+        stored = await self.store_thread.run(
+            lambda store: store.write_model(number, layout, model, self.model_format.input_names)
+        )
         record = RoundRecord(
             number=number,
             version=number,
@@ -168,32 +174,32 @@ class Versions:
             bytes_sent=0,
             contributed={},
         )
-        await committed.commit_round(stored, record, None, keep)
-        self.serving.begin(stored, version, keep_base=rule.needs_base)
+        await self.checkpoints.commit_round(stored, record, None, keep)
+        self.serving.begin(version, keep_base=rule.needs_base)
         return m.Committed(number)
 
     async def resume(self) -> None:
-        """Serve the newest version that an earlier controller committed, if learners may still need it. Raises
+        """Serve the newest version that an earlier controller committed, in a run that has not ended. Raises
         StateError."""
-        stored = self.committed.latest
-        if stored is None or self.committed.outcome is not None:
+        stored = self.checkpoints.latest
+        if stored is None:
             return
         rule = await self._make_rule()
-        state = await self.committed.read_rule_state()
+        state = await self.checkpoints.read_rule_state()
         try:
             if state:
                 await self.engine.run(lambda: rule.restore(state))
-            version = await self.serving.encode(stored.version, await self.committed.read_latest(), rule.control())
-            await self.committed.restore_input_names()
+            version = await self.serving.encode(stored.version, await self.checkpoints.read_latest(), rule.control())
+            await self.checkpoints.restore_input_names()
         except (OSError, ValueError) as error:
             raise StateError(f"cannot continue from version {stored.version}: {error}") from error
-        self.serving.begin(stored, version, keep_base=rule.needs_base)
+        self.serving.begin(version, keep_base=rule.needs_base)
         self.log.info("resumed at model version %d", stored.version)
 
     async def _make_rule(self) -> Rule:
         """Create and keep the aggregation rule and its fold order, and return the rule."""
-        assert self.committed.layout is not None
-        encoding = self.committed.transport.upload(self.committed.layout)
+        assert self.model_format.layout is not None
+        encoding = self.model_format.transport.upload(self.model_format.layout)
         # In the engine's thread, because the rule's memory may be in files on a slow file system.
         self._rule = rule = await self.engine.run(lambda: self.rule_of(encoding))
         self._order = self.order_of(rule)
@@ -211,16 +217,16 @@ class Versions:
 
         async with self._turn:
             # A rule may then delete what it has kept for the version before.
-            await self.committed.wait_until_stored()
+            await self.store_thread.wait_for_background()
             beginning = self.engine.begin(self._rule, self.serving.base)
-        await self.committed.in_store(lambda: self.committed.store.record_start(started_at))
+        await self.store_thread.run(lambda store: store.record_start(started_at))
         await beginning
 
     async def fold(self, fold: m.Fold) -> None:
         """Pass an upload to the rule and free its slot. It may have to wait for other uploads."""
         assert self._order is not None
         self._order.arrived(fold)
-        if self.committed.weights.weighing.is_asynchronous:
+        if self.membership.weights.weighing.is_asynchronous:
             self._task_weights[str(fold.task)] = TaskWeight(fold.weight, fold.scale)
 
         async with self._turn:
@@ -315,9 +321,9 @@ class Versions:
         In a simulation, this returns before the version is stored, so that workers can train meanwhile. The simulation
         keeps none of their results before that. Instructions are read from the stored files, so they have to wait.
         """
-        assert self.committed.layout is not None
+        assert self.model_format.layout is not None
         assert self._rule is not None
-        layout = self.committed.layout
+        layout = self.model_format.layout
         rule = self._rule
 
         previous = self.serving.served.newest
@@ -328,20 +334,19 @@ class Versions:
             return m.AggregationFailed(f"round {command.number}: {error}")
         aggregated_at = self.clock()
         may_hide_change = await self.serving.may_hide_change(model)
-        store = self.committed.store
         named_models = rule.take_named_models()
 
-        def write_files() -> tuple[StoredVersion, StoredState | None]:
+        def write_files(store: Store) -> tuple[StoredVersion, StoredState | None]:
             if is_large(layout):
                 store.make_room(keep)
             stored = store.write_model(
-                command.number, layout, model, self.committed.input_names, beside_named_models=bool(named_models)
+                command.number, layout, model, self.model_format.input_names, beside_named_models=bool(named_models)
             )
             return stored, store.write_rule_state(command.number, rule.state())
 
         # Unless they are left to the background, the files are written while the version is encoded for the learners.
         in_background = self.serving.in_process and named_models is None
-        writing = None if in_background else asyncio.ensure_future(self.committed.in_store(write_files))
+        writing = None if in_background else asyncio.ensure_future(self.store_thread.run(write_files))
         try:
             version = await self.serving.encode(command.number, model, rule.control())
             await self.serving.check_named(named_models or {})
@@ -354,19 +359,18 @@ class Versions:
             await self._warn_if_unchanged(version.travelling, previous)
 
         if writing is None:
-            await self.committed.save_code()
+            await self.membership.save_code()
             record = self._record_of(command, closed_at, aggregated_at)
-            unstored = StoredVersion(command.number, sha256="", bytes=0, created_at=record.ended_at, stored=False)
-            self.serving.begin(unstored, version, keep_base=rule.needs_base)
-            self.committed.commit_in_background(write_files, record, keep)
+            self.serving.begin(version, keep_base=rule.needs_base)
+            self.checkpoints.commit_in_background(write_files, record, keep)
         else:
             stored, state = await writing
             named = await self._write_named(command.number, layout, named_models)
             record = self._record_of(command, closed_at, aggregated_at)
             if self.metrics.secret_rounds:
                 stored = replace(stored, created_at=self._federation_started_at)
-            await self.committed.commit_round(stored, record, state, keep, named)
-            self.serving.begin(stored, version, keep_base=rule.needs_base)
+            await self.checkpoints.commit_round(stored, record, state, keep, named)
+            self.serving.begin(version, keep_base=rule.needs_base)
 
         for task in command.tasks:
             staleness = command.number - 1 - task.base_version
@@ -381,10 +385,8 @@ class Versions:
         """Write the files of a version's named models, if the rule has any."""
         if models is None:
             return None
-        names = self.committed.input_names
-        return await self.committed.in_store(
-            lambda: self.committed.store.write_named_models(number, layout, models, names)
-        )
+        names = self.model_format.input_names
+        return await self.store_thread.run(lambda store: store.write_named_models(number, layout, models, names))
 
     def _record_of(self, command: m.CommitRound, closed_at: float, aggregated_at: float) -> RoundRecord:
         """Return the record of a round that ends now, without what would reveal secret participants."""
@@ -418,7 +420,7 @@ class Versions:
 
     async def _warn_if_unchanged(self, new: GlobalModel, previous: GlobalModel | None) -> None:
         if previous is not None and await new.has_weights_of(previous):
-            self.committed.warnings.add(
+            self.warnings.add(
                 WarningReason.MODEL_UNCHANGED,
                 "training did not change the model; check the learning rate, and that train() returns the new weights",
                 round=new.version,

@@ -27,12 +27,16 @@ class Study:
         head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "test"}}
         spec = {"learner": {"entrypoint": "learner:Mine"}, "learnerGroups": groups} | spec
         self.spec = parse_federation(head | {"spec": spec}).spec
-        self.committed = Mock(warnings=WarningList(Mock()), code=CodeRecord(), latest=Mock(version=1))
+        self.warnings = WarningList(Mock())
+        self.code = CodeRecord()
+        self.checkpoints = Mock(latest=Mock(version=1))
         self.restart(expected, folders)
 
     def restart(self, expected, folders=()):
         self.registry = Registry(Sources.on_one_machine(self.spec), lease_seconds=20)
-        self.check = CodeCheck(lambda: self.spec, self.committed, self.registry, expected, folders)
+        self.check = CodeCheck(
+            lambda: self.spec, self.registry, self.code, self.checkpoints, self.warnings, expected, folders
+        )
 
     def join(self, sites, sha256):
         for site in sites:
@@ -45,7 +49,7 @@ class Study:
 
     @property
     def difference(self):
-        warning = self.committed.warnings.get("CodeDiffers", "")
+        warning = self.warnings.get("CodeDiffers", "")
         return warning and warning.message
 
 
@@ -118,7 +122,7 @@ def test_the_coordinators_code_in_a_cluster_is_that_of_the_submitted_project(tmp
 def test_each_round_has_the_code_with_which_a_site_last_joined_before_it():
     study = Study(OLD)
     study.join("a", OLD)
-    study.committed.latest.version = 5
+    study.checkpoints.latest.version = 5
     study.restart(NEW)
     study.join("a", NEW)
-    assert [study.committed.code.in_round("a-0", number) for number in (1, 2, 5, 6)] == ["", OLD, OLD, NEW]
+    assert [study.code.in_round("a-0", number) for number in (1, 2, 5, 6)] == ["", OLD, OLD, NEW]

@@ -31,9 +31,19 @@ class Run:
                 **fields,
             }
         )
-        self.committed = MagicMock(contributions={}, version_metrics={}, unknown_privacy="")
-        self.committed.store = Mock(spent_before=Spent(), earlier_uids=[])
-        self.account = PrivacyAccount(self.spec, self.committed, Mock(), Mock())
+        self.store_thread = Mock()
+        self.membership = Mock(contributions={})
+        self.warnings = Mock(unknown_privacy="", save=AsyncMock())
+        self.account = PrivacyAccount(
+            self.spec,
+            found=MagicMock(spent_before=Spent(), earlier_uids=()),
+            evaluated_versions=(),
+            store_thread=self.store_thread,
+            membership=self.membership,
+            warnings=self.warnings,
+            metrics=Mock(),
+            background=Mock(),
+        )
         self.account.joined("clinic-0", self.spec)
 
     def train(self, learner, gone=()):
@@ -46,7 +56,7 @@ class Run:
 
     @property
     def unknown(self):
-        return " ".join(call.args[1] for call in self.committed.warnings.add.call_args_list)
+        return " ".join(call.args[1] for call in self.warnings.add.call_args_list)
 
 
 def test_a_late_learner_begins_with_the_largest_loss():
@@ -110,16 +120,15 @@ def with_files(**files):
 @pytest.mark.parametrize(("file", "have_moved"), [("c.csv", False), ("a.csv", True)])
 async def test_a_removed_group_moves_no_rows_if_it_returns_with_its_own_data(file, have_moved):
     run = Run()
-    stored = run.committed.store.partitions
+    stored = Mock()
     stored.plan.return_value = stored.division.return_value = None
 
     def record(plan, division):
         stored.plan.return_value, stored.division.return_value = plan, division
 
     stored.record = record
-    run.committed.in_store = AsyncMock(side_effect=lambda work: work())
-    run.committed.save_warnings = AsyncMock()
-    run.committed.learners = ["a-0", "a-1", "b-0", "b-1", "c-0", "c-1"]
+    run.store_thread.run = AsyncMock(side_effect=lambda call: call(Mock(partitions=stored)))
+    run.membership.histories = ["a-0", "a-1", "b-0", "b-1", "c-0", "c-1"]
 
     staying = {"a": "a.csv", "b": "b.csv"}
     first = with_files(**staying, c="c.csv")

@@ -28,8 +28,16 @@ class Run:
         head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "test"}}
         self.spec = parse_federation(head | {"spec": spec}).spec
         self.registry = Registry(Sources.on_one_machine(self.spec), lease_seconds=20)
-        self.committed = Mock(warnings=WarningList(Mock()), contributions=set())
-        self.monitor = Monitor(self.spec, self.registry, self.committed)
+        self.warnings = WarningList(Mock())
+        self.membership = Mock(contributions=set())
+        self.monitor = Monitor(
+            self.spec,
+            self.registry,
+            warnings=self.warnings,
+            membership=self.membership,
+            checkpoints=Mock(),
+            results=Mock(),
+        )
 
     def work(self, group, *, reads, share_text=True):
         learner = self.registry.join(group, 0, "", 0)
@@ -40,14 +48,14 @@ class Run:
         check.after_evaluation()
         if not learner.evaluator:
             check.after_training()
-            self.committed.contributions.add(learner.id)
+            self.membership.contributions.add(learner.id)
         message = WarningSender(site.warnings, share_text=share_text).attach(pb.LearnerMessage())
         assert share_text or b"alpha" not in message.SerializeToString()
         self.monitor.reported(learner.id, message.warnings)
 
     def warned_after_round(self):
         self.monitor.after_round(Mock(contributors=(), lost=()))
-        return [warning.learner for warning in self.committed.warnings]
+        return [warning.learner for warning in self.warnings]
 
 
 @pytest.mark.parametrize("share_text", [True, False])

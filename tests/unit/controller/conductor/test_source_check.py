@@ -23,8 +23,8 @@ def warnings_after(reports):
     spec = {"learner": {"entrypoint": "mine:Mine"}, "learnerGroups": groups}
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}, "spec": spec}
     messages = []
-    committed = SimpleNamespace(warnings=SimpleNamespace(add=lambda _, message: messages.append(message)))
-    check = SourceCheck(SimpleNamespace(sources=deployed(parse_federation(document))), committed, None)
+    warnings = SimpleNamespace(add=lambda _, message: messages.append(message))
+    check = SourceCheck(SimpleNamespace(sources=deployed(parse_federation(document))), None, None, warnings, None)
     for name, sources in reports.items():
         check.check_shares(name, [pb.SourceFingerprint(parameter=source) for source in sources])
     return messages

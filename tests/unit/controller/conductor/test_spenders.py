@@ -24,14 +24,14 @@ def start():
         database.executescript(files("metisfl_controller.state").joinpath("schema.sql").read_text())
 
         async def started():
-            committed = Mock(contributions={}, store=Mock(spenders=SpenderTable(database, "uid")))
+            store = Mock(spenders=SpenderTable(database, "uid"))
 
             async def read(call):
-                return call()
+                return call(store)
 
-            committed.in_store = read
-            await (spenders := Spenders(committed, Mock())).start()
-            committed.in_store = lambda call: call()
+            store_thread = Mock(run=read)
+            await (spenders := Spenders(store_thread, Mock(contributions={}), Mock())).start(has_model=True)
+            store_thread.run = lambda call: call(store)
             return spenders
 
         yield started

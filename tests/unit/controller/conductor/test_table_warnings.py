@@ -1,7 +1,7 @@
 """Whom and what the warnings of statistics and analyses name."""
 
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, MagicMock, Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -29,11 +29,12 @@ def spec_of(**fields):
 
 def services_of(spec):
     connections = Mock(registry=Registry(Sources.on_one_machine(spec), lease_seconds=20))
-    return Services(lambda: Mock(on_request=False, min_contributors=None), Mock(), connections, Mock(), Mock())
+    services = Services(*(Mock() for _ in Services._fields))
+    return services._replace(plan=lambda: Mock(on_request=False, min_contributors=None), connections=connections)
 
 
-def warned(committed):
-    return "".join(call.args[1] for call in committed.warnings.add.call_args_list)
+def warned(warnings):
+    return "".join(call.args[1] for call in warnings.add.call_args_list)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +62,7 @@ def test_absent_learners_are_counted_in_each_group_and_without_evaluators(contri
     statistics.rounds.sums["first"] = StoredSum(frozenset(f"{contributors} {earlier}".split()))
     statistics._warn_of_absent(WarningReason.STATISTICS_INCOMPLETE, "statistics", set(contributors.split()))
     expected = f"the statistics do not include 1 learner, late, lost or refusing: {named}" if named else ""
-    assert warned(services.connections.committed).partition(";")[0] == expected
+    assert warned(services.warnings).partition(";")[0] == expected
 
 
 def test_analyses_say_how_many_learners_and_groups_they_do_not_name():
@@ -70,19 +71,19 @@ def test_analyses_say_how_many_learners_and_groups_they_do_not_name():
     services = services_of(spec)
     analyses = Analyses(spec, services)
     analyses._warn_of_absent(WarningReason.ANALYSES_INCOMPLETE, "analyses", {"g0-0"})
-    assert " and 13 more; set selection" in warned(services.connections.committed)
+    assert " and 13 more; set selection" in warned(services.warnings)
     assert "g8, g9 and 2 more)" in analyses._repeated_rows
 
 
 def test_statistics_say_how_many_columns_they_do_not_name():
     services = services_of(spec := spec_of())
     Statistics(spec.table, services, None)._warn_of_left_out(Mock(columns=COLUMNS, learners=2), ignored=[])
-    assert warned(services.connections.committed).endswith("'x8', 'x9' and 2 more")
+    assert warned(services.warnings).endswith("'x8', 'x9' and 2 more")
 
 
 async def test_private_statistics_say_how_many_columns_they_do_not_name(monkeypatch):
     monkeypatch.setattr(NoisyMeans, "of", lambda *_: Mock(document=lambda *_: Mock(columns=COLUMNS)))
     spec = spec_of(table=TABLE | {"statistics": "Private"}, privacy={"differentialPrivacy": {"epsilon": "3"}})
-    committed = MagicMock(store=Mock(earlier_uids=[]))
-    await PrivateStatistics(spec, AsyncMock(), committed).collect(AsyncMock())
-    assert "'x8', 'x9' and 2 more;" in warned(committed)
+    warnings = Mock()
+    await PrivateStatistics(spec, AsyncMock(), Mock(earlier_uids=()), warnings).collect(AsyncMock())
+    assert "'x8', 'x9' and 2 more;" in warned(warnings)

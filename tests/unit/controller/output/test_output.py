@@ -47,16 +47,16 @@ def version(number: int, stored: bool = True) -> StoredVersion:
 
 
 class CommittedState:
-    """Committed versions as files of a folder."""
+    """Committed versions as files of a folder. It also stands for the store, and for each part of the state."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.outcome: Outcome | None = None
         self.best = self.published_version = None
         self.version_metrics: dict[int, Any] = {}
-        self.store = self
+        self.store_thread = self.checkpoints = self.results = self.evaluations = self.membership = self.warnings = self
         self.history = self
-        self.named_models = SimpleNamespace(of=lambda version: {})
+        self.named_models = lambda version: {}
         self.privacy = SimpleNamespace(epsilons=dict)
         self.code: list[Any] = []
         self.unknown_privacy = ""
@@ -90,8 +90,10 @@ class CommittedState:
 
     published = path
 
-    async def in_store(self, call: Callable[[], Any]) -> Any:
-        return call()
+    async def run(self, call: Callable[[Any], Any]) -> Any:
+        return call(self)
+
+    read = run
 
 
 class Shelf:

@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import grpc
 import numpy as np
@@ -57,14 +58,12 @@ async def test_a_download_under_way_ends_with_the_lease() -> None:
         assert wanted.version == 1
         return model
 
-    conductor: Any = SimpleNamespace(
+    conductor = Mock(
         registry=SimpleNamespace(holder=lambda lease, now: learner),
-        clock=lambda: 0.0,
-        committed=SimpleNamespace(layout=LAYOUT, memory=SimpleNamespace(downloads=lambda layout: 1)),
-        dispatcher=SimpleNamespace(instructions=None),
-        versions=SimpleNamespace(serving=SimpleNamespace(served=None, model=served)),
+        committed=Mock(model_format=Mock(layout=LAYOUT, memory=SimpleNamespace(downloads=lambda layout: 1))),
+        models=Mock(versions=SimpleNamespace(serving=SimpleNamespace(served=None, model=served))),
         tables=TableWork(),
-        metrics=SimpleNamespace(sent=lambda count: None),
+        runtime=Mock(clock=lambda: 0.0),
     )
     audit: Any = None
     servicer = Servicer(LearnerCalls(conductor), OpenAuthorizer(), audit)
@@ -85,13 +84,11 @@ async def test_a_download_that_the_disk_fails_is_tried_again() -> None:
     async def served(wanted: Any, *, unrounded: bool) -> GlobalModel:
         raise DiskFailedError("/state cannot be written: the disk is full")
 
-    conductor: Any = SimpleNamespace(
+    conductor = Mock(
         registry=SimpleNamespace(holder=lambda lease, now: SimpleNamespace(id="a-0", lease="mine")),
-        clock=lambda: 0.0,
-        dispatcher=SimpleNamespace(instructions=None),
-        versions=SimpleNamespace(serving=SimpleNamespace(served=None, model=served)),
+        models=Mock(versions=SimpleNamespace(serving=SimpleNamespace(served=None, model=served))),
         tables=TableWork(),
-        metrics=None,
+        runtime=Mock(clock=lambda: 0.0),
     )
     audit: Any = None
 

@@ -46,16 +46,16 @@ async def test_the_key_can_be_corrected_until_version_0_records_it(tmp_path):
 
     def joins(ordinal, fingerprint):
         request = pb.JoinRequest(group="site", ordinal=ordinal, key_fingerprint=fingerprint)
-        if key_refusal(request, state, registry):
+        if key_refusal(request, state.model_format, registry):
             return False
         registry.join("site", ordinal, "", 0.0)
-        adopt_key(request, state)
+        adopt_key(request, state.model_format)
         return True
 
     state, registry = committed(), Registry(Sources.on_one_machine(SWARM.spec), 20)
     assert [joins(0, "wrong"), joins(1, "right"), joins(0, "right"), joins(1, "right")] == [True, False, True, True]
-    await state.commit_initial(LAYOUT, LAYOUT.allocate(), state.unsent)
-    assert state.store.format == formats.FIRST_STATE
+    await state.checkpoints.commit_initial(LAYOUT, LAYOUT.allocate(), state.model_format.unsent)
+    assert await state.store_thread.run(lambda store: store.format) == formats.FIRST_STATE
     await state.close()
     state, registry = committed(), Registry(Sources.on_one_machine(SWARM.spec), 20)
     await state.load()

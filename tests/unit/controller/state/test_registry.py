@@ -1,7 +1,6 @@
 """Learners, leases and shares of the data."""
 
 import json
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
 
@@ -14,12 +13,12 @@ from metisfl.logs import logger
 from metisfl.spec import parse_federation
 from metisfl.spec.federation import FederationSpec
 from metisfl.spec.termination import MetricSource
-from metisfl.wire.input_names import NO_NAMES
 from metisfl.wire.layout import Layout
-from metisfl.wire.unsent import ALL_SENT
+from metisfl.wire.transport import Transport
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.rounds.plan import Plan, Target, quorum_of
 from metisfl_controller.rounds.policies.parameters import Merging
+from metisfl_controller.state.parts.model_format import ModelFormat
 from metisfl_controller.state.registry import SETUP_SECONDS, JoinRefusedError, Registry, UnknownLeaseError
 
 GROUP_SIZES = {"a": 2, "b-c": 1}
@@ -176,9 +175,10 @@ def test_only_learners_of_another_layout_are_refused(registry: Registry) -> None
     for ordinal, layout in enumerate((mine, other)):
         registry.join("a", ordinal, "", now=0.0).layout = layout
     registry.join("b-c", 0, "", now=0.0)
-    committed: Any = SimpleNamespace(layout=mine, unsent=ALL_SENT, without_ties=False, input_names=NO_NAMES)
+    model_format = ModelFormat(Transport(), Mock())
+    model_format.take_layout(mine)
     Connections(
-        registry, committed, lambda event: None, lambda: 0.0, logger("test"), Mock(), Mock()
+        registry, model_format, Mock(), Mock(), lambda event: None, lambda: 0.0, logger("test"), Mock(), Mock()
     ).refuse_other_models()
     assert [learner.id for learner in registry.present()] == ["a-0", "b-c-0"]
 

@@ -201,7 +201,7 @@ async def test_an_upload_without_a_finish_message_is_not_validated_if_a_chunk_wa
     monkeypatch.setattr(upload.searches[0], "finds_while_copying", fail)
     await send(upload, chunks(values(0)))
     await upload.settled()
-    conductor = Mock(validator=SimpleNamespace(validate=AsyncMock()))
+    conductor = Mock(models=Mock(validator=SimpleNamespace(validate=AsyncMock())))
     with pytest.raises(FrameError, match="no memory left"):
         await LearnerCalls(conductor).finish_upload(upload)
-    conductor.validator.validate.assert_not_called()
+    conductor.models.validator.validate.assert_not_called()

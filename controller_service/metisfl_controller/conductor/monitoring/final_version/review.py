@@ -11,8 +11,10 @@ from metisfl_controller.conductor.monitoring.final_version.divergence import (
     loss_name,
 )
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.parts.evaluations import Evaluations
+from metisfl_controller.state.parts.store_thread import StoreThread
 from metisfl_controller.state.records import RoundRecord
+from metisfl_controller.state.warnings import WarningList
 
 _UNUSABLE = "the model is probably unusable; check the learning rates, the noise and the learners' data"
 
@@ -22,13 +24,14 @@ class FinalReview:
     """Reviews the run's result from the stored history, which includes the rounds of earlier controllers."""
 
     plan: Plan
-    committed: CommittedState
+    store_thread: StoreThread
+    evaluations: Evaluations
+    warnings: WarningList
 
     async def review(self, version: int) -> str:
         """Return the evidence that this version has diverged, or an empty text. A mere suspicion becomes a warning."""
-        history = self.committed.store.history
         # Read only the first round and the one that has created this version.
-        rounds = await self.committed.in_store(lambda: [*history.rounds(0, 1), *history.rounds(version - 1, 1)])
+        rounds = await self.store_thread.read(lambda history: [*history.rounds(0, 1), *history.rounds(version - 1, 1)])
         if not rounds:
             return ""
         if missing := self._missing_loss_message(version):
@@ -36,13 +39,13 @@ class FinalReview:
 
         message = self._divergence_message(rounds[0], rounds[-1])
         verdicts = {
-            has_doubled(self.committed.evaluator_metrics, version, same_learners=True),
-            has_doubled(self.committed.version_metrics, version, same_learners=self._has_same_learners),
+            has_doubled(self.evaluations.evaluator_metrics, version, same_learners=True),
+            has_doubled(self.evaluations.version_metrics, version, same_learners=self._has_same_learners),
         }
         if verdicts - {None} == {True}:
             return message
         if message:
-            self.committed.warnings.add(WarningReason.LOSS_HAS_RISEN, message)
+            self.warnings.add(WarningReason.LOSS_HAS_RISEN, message)
         return ""
 
     @property
@@ -54,12 +57,12 @@ class FinalReview:
 
         Values that are not finite are not stored, so this is inferred from the warning MetricLeftOut.
         """
-        sources = (self.committed.version_metrics, self.committed.evaluator_metrics)
+        sources = (self.evaluations.version_metrics, self.evaluations.evaluator_metrics)
         names = [name for metrics in sources if (name := loss_name(metrics))]
         reported = {name for metrics in sources for name in metrics.get(version, {})}
         if not names or reported.intersection(names):
             return ""
-        for warning in self.committed.warnings:
+        for warning in self.warnings:
             covers_version = warning.last_round == version or (bool(reported) and warning.last_round > version)
             if warning.reason == WarningReason.METRIC_LEFT_OUT and covers_version and names[0] in warning.message:
                 return f"no learner has reported a finite {names[0]} for version {version}, so {_UNUSABLE}"
@@ -70,14 +73,14 @@ class FinalReview:
 
         Without a held-out loss, the training loss is judged instead.
         """
-        learner_metrics = self.committed.version_metrics
+        learner_metrics = self.evaluations.version_metrics
         if loss_name(learner_metrics) is None:
             learner_metrics = {record.version: dict(record.training_means) for record in (first, last)}
 
         # The evaluators' metrics are checked before those of the learners.
         same_learners = self._has_same_learners
         training_loss = TrainingLoss.of(first.training_means, last.training_means)
-        rise = divergence(self.committed.evaluator_metrics, last.version, same_learners=True, training=training_loss)
+        rise = divergence(self.evaluations.evaluator_metrics, last.version, same_learners=True, training=training_loss)
         rise = rise or divergence(learner_metrics, last.version, same_learners=same_learners, training=training_loss)
         if not rise:
             return ""

@@ -18,6 +18,10 @@ from metisfl_controller.conductor.tables.sums.rounds import SumRounds
 from metisfl_controller.conductor.tables.sums.streams import SumStreams
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.state.parts.checkpoints import Checkpoints
+from metisfl_controller.state.parts.results import Results
+from metisfl_controller.state.parts.store_thread import StoreThread
+from metisfl_controller.state.parts.stored_warnings import StoredWarnings
 from metisfl_controller.state.statistics import StoredSum
 
 
@@ -27,6 +31,10 @@ class Services(NamedTuple):
     plan: Callable[[], Plan]
     waits_if_absent: Callable[[str], bool]
     connections: Connections
+    store_thread: StoreThread
+    checkpoints: Checkpoints
+    results: Results
+    warnings: StoredWarnings
     background: Background
     log: ContextLogger
 
@@ -38,10 +46,15 @@ class SumsHost[Q: Question | Asked](ABC):
     """Whether a group keeps a total after its aggregator has fetched it."""
 
     def __init__(self, services: Services) -> None:
-        self._plan, waits_if_absent, self._connections, self._background, self._log = services
-        self._committed = self._connections.committed
+        self._plan = services.plan
+        self._connections = services.connections
+        self._store_thread = services.store_thread
+        self._results = services.results
+        self._warnings = services.warnings
+        self._background = services.background
+        self._log = services.log
         streams = SumStreams(self._connections.progress, self._connections.clock)
-        self.rounds = SumRounds(self._plan, waits_if_absent, self._joined, self._save, self._log, streams)
+        self.rounds = SumRounds(self._plan, services.waits_if_absent, self._joined, self._save, self._log, streams)
         self._summing = asyncio.Lock()
         self._asking: asyncio.Task[None] | None = None
         self._requested: dict[str, asyncio.Task[Summands | SumError | None]] = {}
@@ -94,7 +107,7 @@ class SumsHost[Q: Question | Asked](ABC):
 
     def _begin(self, ask: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Ask the questions in the background. In a group, the aggregator asks them instead."""
-        if not self._plan().on_request and self._committed.outcome is None:
+        if not self._plan().on_request and self._results.outcome is None:
             self._asking = self._background.start_cancellable(ask())
 
     def _end_calls(self) -> None:
@@ -117,7 +130,7 @@ class SumsHost[Q: Question | Asked](ABC):
         earlier_contributors = {learner for stored in self.rounds.sums.values() for learner in stored.contributors}
         absent = by_number(self._connections.registry.absent_from(contributors) | (earlier_contributors - contributors))
         if absent:
-            self._committed.warnings.add(
+            self._warnings.add(
                 reason,
                 f"the {what} do not include {plural(len(absent), 'learner')}, late, lost or refusing: "
                 f"{listed(absent)}; set selection.minLearners to wait for all",
