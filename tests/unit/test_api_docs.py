@@ -13,6 +13,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.faults import Fault
 from metisfl.spec.status import ConditionType
 from metisfl.wire.limits import WARNING_REASON
+from metisfl_controller.rounds.values.stage import Stage
 from metisfl_learner.warnings.harmless_warnings import ABOUT_VALUES, HARMLESS
 from metisfl_operator.reconcile.reasons import Reason
 
@@ -39,7 +40,7 @@ def test_the_controller_uses_every_documented_reason() -> None:
 
 
 def test_the_controller_gives_no_reason_as_a_plain_string() -> None:
-    """Only members of RunReason reach the page. The only other CamelCase strings here are two activities."""
+    """Only members of RunReason reach the page. The only other CamelCase strings here are activities and stages."""
     paths = [
         *(CONTROLLER / "rounds").rglob("*.py"),
         *(CONTROLLER / "conductor" / "summation").glob("*.py"),
@@ -50,7 +51,7 @@ def test_the_controller_gives_no_reason_as_a_plain_string() -> None:
         for path in paths
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str) and re.fullmatch("([A-Z][a-z]+)+", node.value)
-        if node.value not in ("Left", "Lost")
+        if node.value not in ("Left", "Lost", *Stage)
     ]
     assert undocumented == []
 
