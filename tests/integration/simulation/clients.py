@@ -220,7 +220,7 @@ class SlowDisk(Momentum):
         marker = Path(self.parameters["marker"])
         if self.round == 2 and not marker.exists():
             store = importlib.import_module("metisfl_controller.state.store")
-            store.write_model = lambda *_: self._fail(marker)
+            store.write_tensors = lambda *_: self._fail(marker)
         return super().aggregate(model, updates)
 
     def _fail(self, marker):

@@ -207,7 +207,7 @@ def test_a_full_disk_stops_the_sweep_and_the_same_command_continues_it(tmp_path)
         "class Rule(clients.Aggregation):\n"
         "    def aggregate(self, model, updates):\n"
         f"        if self.round == 2 and not os.path.exists({str(tmp_path / 'room')!r}):\n"
-        "            store.write_model = fail\n"
+        "            store.write_tensors = fail\n"
         "        return {'w': model['w'] + 1}\n"
     )
     aggregation = {"rule": "Custom", "custom": {"entrypoint": "filling:Rule"}}
