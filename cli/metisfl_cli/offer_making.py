@@ -15,7 +15,7 @@ from metisfl.federation.default_masks import as_running
 from metisfl.federation.fixed_fields import with_stored_defaults
 from metisfl.project.file_rules import Reason
 from metisfl.project.records import looks_like_records
-from metisfl.sites.floors import SiteLimits
+from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import Script, StudyTerms
 from metisfl.spec import Federation, load_federation
 from metisfl.spec.gradient_steps import planned_steps
@@ -69,8 +69,8 @@ def refused_by_floors(offers: Sequence[Offer], folder: Path) -> Iterator[str]:
         dataset = description.spec.datasets.get(offer.terms.dataset) if description else None
         policy = dataset.policy if dataset else None
         own_parameters = dict.fromkeys(dataset.own_parameters if dataset else ["data"], "")
-        limits = SiteLimits(policy, has_floors=True, allows_plain_updates=offer.terms.is_readable)
-        for reason in beyond_floors(limits, offer.terms, own_parameters, gradient_steps=offer.has_gradient_steps):
+        site = SiteSettings(policy, own_parameters, is_external=True, allows_plain_updates=offer.terms.is_readable)
+        for reason in beyond_floors(site, offer.terms, gradient_steps=offer.has_gradient_steps):
             yield f"{offer.site} would refuse the study, because of {reason}"
 
 

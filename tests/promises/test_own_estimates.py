@@ -9,10 +9,11 @@ from metisfl.disclosure.sites import KEYS, OWN_PREFIX, key_of
 from metisfl.sites.policy import PolicySpec
 from metisfl_analyses.sums import Census, CensusOf, Sizes, Step
 from metisfl_learner.privacy.analyses import AnalysesGate
+from metisfl_learner.privacy.no_policy import NoPolicy
 from tests.support.analyses_in_memory import analysis_of, patients, rows_of, run
 
 MODEL = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["arm", "age"], "heterogeneity": True}
-POLICIES = {"no policy": None, "objects": PolicySpec(), "consents": PolicySpec(show_own_sums=True)}
+POLICIES = {"no policy": NoPolicy(), "objects": PolicySpec(), "consents": PolicySpec(show_own_sums=True)}
 
 
 def gate_of(site):

@@ -11,6 +11,7 @@ import numpy as np
 
 from metisfl.encryption.files import decrypt_file
 from metisfl.encryption.keys import ModelKey
+from metisfl.sites.settings import SiteSettings
 from metisfl.wire.model_files import Model, read_model
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.privacy.gate import Gate
@@ -67,9 +68,9 @@ class Site(Learner):
         return Evaluation(5, {"spread": float(weights["w"].std())})
 
 
-async def site(address: str, ordinal: int, folder: Path, kind: type[Learner] = Site, key=KEY, rules=None, **more):
+async def site(address: str, ordinal: int, folder: Path, kind: type[Learner] = Site, key=KEY, policy=None, **more):
     """One learner until STOP. Its ledger is in `folder`/ORDINAL."""
-    gate = Gate(rules=rules, ledger=Ledger(folder / str(ordinal)), safeguards=Safeguards(key=key))
+    gate = Gate(SiteSettings(policy), ledger=Ledger(folder / str(ordinal)), safeguards=Safeguards(key=key))
     await learn(address, ordinal, kind, folder, gate=gate, **more)
 
 

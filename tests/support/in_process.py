@@ -11,6 +11,7 @@ from typing import Any
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.identities import Identities
+from metisfl.sites.settings import SiteSettings
 from metisfl.variables import ControllerVariable
 from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.transport import supported_codecs, supported_compressions
@@ -98,13 +99,14 @@ async def learn(
     def make(terms: Any) -> Any:
         tables = TableAccess(terms.table, terms.statistics, terms.evaluator, preparation=terms.preparation)
         tables.leaves_out_subgroups = gate.allows_regression_details(masked=False)
-        tables.reports_units = gate.reports_units(shares_errors=share_errors)
+        tables.reports_units = gate.rules.reports_units
         context = context_of(
             terms, log, tables, state_dir=folder / str(ordinal), fixed_seeds=True, parameters={}, fingerprint_key="key"
         )
         return prepare("test:Class", learner_class, context, terms.transport)
 
-    gate = gate or Gate(safeguards=Safeguards(identities), budgets=Budgets(folder / str(ordinal)), **sharing)
+    site = SiteSettings(share_errors=share_errors, **sharing)
+    gate = gate or Gate(site, safeguards=Safeguards(identities), budgets=Budgets(folder / str(ordinal)))
     async with GrpcClient(address, ledger=gate.ledger) as client:
         request = pb.JoinRequest(
             protocol_version=PROTOCOL_VERSION,

@@ -4,10 +4,10 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.ledger import FILE, read_ledger
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
-from metisfl_learner.privacy.rules import PolicyRules
 from metisfl_learner.tasks.execution import prepare
 from metisfl_learner.tasks.local import local_context
 from metisfl_learner.tasks.steps import TaskSteps
@@ -23,7 +23,7 @@ class GatedSite:
         terms = Terms.of(pb.JoinResponse(codec=model_pb2.CODEC_FLOAT32, differential_privacy=budget))
         spec = PolicySpec.model_validate(policy)
         self.folder, self.context = folder, local_context(terms, {})
-        self.gate = Gate(PolicyRules.of_member(spec) if member else PolicyRules(spec), Ledger(folder), Budgets(folder))
+        self.gate = Gate(SiteSettings(spec, is_group_member=member), Ledger(folder), Budgets(folder))
         self.gate.accept(terms, self.context.logger)
         self.prepared = prepare("test:Class", create, self.context, first=False)
         self.model = self.prepared.pack("initial_weights()", self.prepared.learner.initial_weights())

@@ -3,15 +3,15 @@
 from metisfl.sites.ledger import FILE, read_ledger
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
+from metisfl.sites.settings import SiteSettings
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyRules
 
 
 def policy(folder, own=None, **spec):
-    rules, record = PolicyRules(PolicySpec.model_validate(spec), own or {}), SiteRecord(Record(folder / "records"))
-    return Gate(rules=rules, ledger=Ledger(folder, required=True), record=record, state_dir=folder)
+    site, record = SiteSettings(PolicySpec.model_validate(spec), own or {}), SiteRecord(Record(folder / "records"))
+    return Gate(site, ledger=Ledger(folder, required=True), record=record, state_dir=folder)
 
 
 def entries(folder, kind):

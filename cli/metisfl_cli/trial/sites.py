@@ -12,7 +12,7 @@ from metisfl import __version__
 from metisfl.extensions.loading import ExtensionError
 from metisfl.federation.terms import TABLE_RELEASE, table_refusal
 from metisfl.schemes import Scheme
-from metisfl.sites.floors import SiteLimits
+from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.gradient_steps import CLASS_REMEDY, planned_steps, steps_refusal
 from metisfl.spec.kinds import Kind
@@ -23,6 +23,7 @@ from metisfl_cli.trial.criteria import Withheld, withheld_metrics
 from metisfl_cli.trial.learner_class import may_take_gradient_steps
 from metisfl_driver.local.definition import Definition
 from metisfl_learner.privacy import floors
+from metisfl_learner.privacy.site_rules import resolve
 from metisfl_reader.errors import TableError
 from metisfl_reader.options import PREFIX, FileOptions
 from metisfl_site.offers import OfferError, limits, review
@@ -157,17 +158,18 @@ def _is_older(release: str, other: str) -> bool:
 def _policy_conflicts(
     terms: StudyTerms, dataset: DatasetDescription, rule_values: list[str] | None, *, gradient_steps: bool
 ) -> Iterator[str]:
-    own_parameters = dict.fromkeys(dataset.own_parameters, "")
-    yield from conflicts(dataset.policy, terms, own_parameters, rule_values, gradient_steps=gradient_steps)
-    yield from beyond_floors(_site_limits(terms, dataset), terms, own_parameters, gradient_steps=gradient_steps)
+    site = _site_settings(terms, dataset)
+    yield from conflicts(dataset.policy, terms, site.own_parameters, rule_values, gradient_steps=gradient_steps)
+    yield from beyond_floors(site, terms, gradient_steps=gradient_steps)
     yield from limits.conflicts(dataset.policy, terms, dataset.spent)
     if terms.scheme.facts.encrypted and not dataset.has_model_key:
         yield "modelKey: models are encrypted, and the site has no model key"
 
 
-def _site_limits(terms: StudyTerms, dataset: DatasetDescription) -> SiteLimits:
-    """Return what the site allows once its steward has approved the study."""
-    return SiteLimits(dataset.policy, has_floors=True, allows_plain_updates=terms.is_readable)
+def _site_settings(terms: StudyTerms, dataset: DatasetDescription) -> SiteSettings:
+    """Return the site's settings once its steward has approved the study."""
+    own_parameters = dict.fromkeys(dataset.own_parameters, "")
+    return SiteSettings(dataset.policy, own_parameters, is_external=True, allows_plain_updates=terms.is_readable)
 
 
 def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdict) -> None:
@@ -184,7 +186,7 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
         else:
             found.doubts.append(f"policy {name}: it allows {limit} over all studies, which may not last for this one")
 
-    if policy.plain_updates is None and floors.needs_consent(SiteLimits(policy), learner_terms(terms)):
+    if policy.plain_updates is None and floors.needs_consent(resolve(SiteSettings(policy)), learner_terms(terms)):
         found.doubts.append("policy plainUpdates: the study has no masks, so its steward must approve it in person")
     if terms.chooses_rows and policy.refuses_similar_rows:
         found.doubts.append("policy rowSets: it refuses an analysis whose rows differ by a few from those of another")
@@ -194,7 +196,8 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
 
 def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table, found: Verdict) -> None:
     """Add to `found` the refusals and doubts that follow from the size and the columns of the site's table."""
-    floor = 0 if terms.kind is Kind.VALIDATION else floors.min_rows(_site_limits(terms, dataset), learner_terms(terms))
+    rules = resolve(_site_settings(terms, dataset))
+    floor = 0 if terms.kind is Kind.VALIDATION else floors.min_rows(rules, learner_terms(terms))
     min_examples = dataset.policy.min_examples or floor
     if table.rows.below <= min_examples:
         found.refusals.append(
@@ -205,7 +208,7 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
     if terms.table is None:
         return
     held_out = table.rows.at_least if terms.evaluator else table.rows.at_least // 5  # By default, a fifth.
-    least = _site_limits(terms, dataset).min_examples
+    least = rules.min_examples
     if terms.kind.facts.has_model and not terms.masked_metrics and held_out < least:
         found.doubts.append(f"policy minExamples: it withholds its metrics if it holds out fewer than {least} rows")
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from metisfl.proto.v1.controller_pb2 import DifferentialPrivacy
-    from metisfl.sites.policy import PolicySpec, TablePolicy
+    from metisfl.sites.policy import PolicySpec
 
 MIN_COUNT = 11
 """The lowest `table.minCount`. It is also that field's default."""
@@ -39,63 +39,32 @@ def named_data(parameters: Mapping[str, str], own_parameters: Container[str]) ->
 
 
 @dataclass(frozen=True)
-class SiteLimits:
-    """What a site allows: its policy, and a floor for each limit that the policy omits."""
+class Floors:
+    """The floors that are in force. One that is not restricts nothing, as in `NO_FLOORS`."""
 
-    policy: PolicySpec | None = None
-    has_floors: bool = False
-    """Whether the learner is an external site's link to the federation. A study's own learners have no floors, and
-    neither have those behind a site's aggregator."""
+    min_examples: int
+    """Masks or the learner's own noise lift this floor, unlike a `minExamples` that a policy states."""
 
-    allows_plain_updates: bool = False
-    """Whether the steward has consented outside of the policy: with an option, or by approving an offer."""
+    min_count: int
+    """Private statistics with strong noise lift this floor."""
 
-    allows_metric_details: bool = False
-    """Whether the steward has consented to `metric_details` with an option."""
+    hides_rare_words: bool
+    """Whether hashed words need the default of `table.text.minTexts`. Strong noise lifts this floor."""
 
-    @property
-    def metric_details(self) -> bool:
-        """Whether the counts behind pooled metrics may leave without masks."""
-        if self.policy is not None and self.policy.metric_details is not None:
-            return self.policy.metric_details
-        return self.allows_metric_details or not self.has_floors
+    max_columns: int | None
+    max_values: int | None
 
-    @property
-    def plain_updates(self) -> bool:
-        """Whether updates and the sums of analyses may leave without masks, encryption or the learner's own noise."""
-        if self.policy is not None and self.policy.plain_updates is not None:
-            return self.policy.plain_updates
-        return self.allows_plain_updates or not self.has_floors
+    def omitted_by(self, policy: PolicySpec) -> Floors:
+        """Return the floors that remain beside a policy, in which each stated limit replaces its floor."""
+        table = policy.table_or_default
+        return Floors(
+            min_examples=self.min_examples if policy.min_examples is None else 0,
+            min_count=self.min_count if table.min_count is None else 0,
+            hides_rare_words=self.hides_rare_words and not table.min_texts,
+            max_columns=self.max_columns if table.max_columns is None else None,
+            max_values=self.max_values if table.max_values is None else None,
+        )
 
-    def trusts_noise(self, budget: DifferentialPrivacy | None) -> bool:
-        """Return whether the learner's noise protects what it sends. A policy's own budget says how much does."""
-        has_own_budget = self.policy is not None and self.policy.differential_privacy is not None
-        return budget is not None and (has_own_budget or is_strong(budget))
 
-    @property
-    def min_examples_floor(self) -> int:
-        """The floor of minExamples, or 0 if it does not apply. Unlike a policy's own value, it only concerns what
-        leaves without masks or noise."""
-        is_omitted = self.policy is None or self.policy.min_examples is None
-        return MIN_EXAMPLES if self.has_floors and is_omitted else 0
-
-    @property
-    def min_count(self) -> int:
-        return self._or_floor(self._table.min_count if self._table else None, MIN_COUNT) or 0
-
-    @property
-    def min_examples(self) -> int:
-        return self._or_floor(self.policy.min_examples if self.policy else None, MIN_EXAMPLES) or 0
-
-    @property
-    def pools_rare_values(self) -> bool:
-        """Whether the values of fewer than `minCount` persons count as `other`, in the categories that have it."""
-        is_limited = self.has_floors or self.policy is not None
-        return is_limited and not (self._table and self._table.other_values)
-
-    @property
-    def _table(self) -> TablePolicy | None:
-        return None if self.policy is None else self.policy.table
-
-    def _or_floor(self, stated: int | None, floor: int) -> int | None:
-        return floor if stated is None and self.has_floors else stated
+FLOORS = Floors(MIN_EXAMPLES, MIN_COUNT, hides_rare_words=True, max_columns=MAX_COLUMNS, max_values=MAX_VALUES)
+NO_FLOORS = Floors(min_examples=0, min_count=0, hides_rare_words=False, max_columns=None, max_values=None)

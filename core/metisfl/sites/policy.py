@@ -285,6 +285,29 @@ class PolicySpec(SpecModel):
     differential_privacy: BudgetPolicy | None = None
     """Training must have differential privacy for each example or person, within the site's own budget."""
 
+    def for_members(self) -> PolicySpec:
+        """Return the part that the learners behind the site's own aggregator enforce, because the aggregator cannot see
+        it: which columns and rows are read, the size of each step, and the privacy budget."""
+        return PolicySpec(
+            dataset=self.dataset,
+            differential_privacy=self.differential_privacy,
+            min_batch_size=self.min_batch_size,
+            table=self.table,
+            analyses=self.analyses,
+            min_time_step=self.min_time_step,
+            expressions=self.expressions,
+            row_sets=self.row_sets,
+            row_set_exceptions=self.row_set_exceptions,
+        )
+
+    @property
+    def table_or_default(self) -> TablePolicy:
+        return self.table or TablePolicy()
+
+    @property
+    def allows_texts(self) -> bool:
+        return bool(self.table and self.table.texts)
+
     @property
     def allows_time_split(self) -> bool:
         return bool(self.table and self.table.split_by_time)

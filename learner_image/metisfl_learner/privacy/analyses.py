@@ -6,7 +6,6 @@ from decimal import Decimal
 
 from metisfl.disclosure.sites import consenting
 from metisfl.metrics.pooled import AUC, CALIBRATION
-from metisfl.sites.policy import PolicySpec
 from metisfl.sites.row_sets import UsedRows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.derived import Recipe, recipe_of
@@ -15,9 +14,11 @@ from metisfl.wire.sums import Summands
 from metisfl_analyses.sums import Census, Sizes, Step, read_asked
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
+from metisfl_learner.privacy.no_policy import Policy
 from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError, check_expressions, check_parameter
 from metisfl_learner.privacy.similar_rows import SimilarRows
+from metisfl_learner.privacy.site_rules import SiteRules
 from metisfl_learner.terms import Terms
 
 _CHECKED_TYPES = (
@@ -32,11 +33,9 @@ _CHECKED_TYPES = (
 get around a rule such as minTimeStep."""
 
 
-def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool, share_sums: bool = True) -> None:
+def check_analyses(terms: Terms, rules: SiteRules) -> None:
     """Check the analyses in the terms of a Join, before any of their code is imported.
 
-    `is_external` says that the site has chosen its code itself, so the controller must not be able to name more code.
-    `share_sums` says whether the site sends the sums of pooled metrics.
     Raises FatalError, which is a PolicyError if the policy refuses.
     """
     try:
@@ -50,33 +49,33 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
     if problem := next(unequal_times(analyses, table), None):
         raise FatalError(ExitCode.REFUSED, problem)
 
+    policy = rules.policy.spec
     for entry in analyses:
         if entry.type not in _CHECKED_TYPES:
             raise FatalError(
                 ExitCode.REFUSED, f"analysis {entry.name} has type {entry.type}, for which sites have no rules"
             )
-        if entry.reports_performance and not share_sums:
+        if entry.reports_performance and not rules.share_sums:
             raise FatalError(
                 ExitCode.REFUSED,
                 f"analysis {entry.name} needs the sums of the metrics auc and calibration; join without --no-sums, "
                 "or set shareSums in site.yaml",
             )
-        if policy is not None:
-            _check_entry(entry, policy, analyses, recipe_of(table))
-        elif is_external and entry.entrypoint is not None:
+        if entry.entrypoint is not None and not rules.imports_analyses:
             raise FatalError(
                 ExitCode.REFUSED,
                 f"analysis {entry.name} would import {entry.entrypoint}; to allow that, join with a --policy whose "
                 "spec.analyses lists it",
             )
+        _check_entry(entry, policy, analyses, recipe_of(table))
 
-    if policy is not None and policy.table is not None:
+    if policy.table is not None:
         least = policy.table.min_count or 0
         if table.min_count < least:
             raise PolicyError("table.minCount", f"the federation has {table.min_count}, and must have {least} or more")
 
 
-def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[AnalysisSpec], recipe: Recipe) -> None:
+def _check_entry(entry: AnalysisSpec, policy: Policy, analyses: Sequence[AnalysisSpec], recipe: Recipe) -> None:
     """Raise PolicyError unless the policy allows `entry`, which is one of the federation's `analyses`."""
     kind = entry.entrypoint or entry.type
     if kind not in policy.analyses:
@@ -132,7 +131,7 @@ def _check_time_steps(entry: AnalysisSpec, least: str, analyses: Sequence[Analys
 class AnalysesGate:
     """Applies the site's policy to each answer for an accepted analysis. `Gate.begin_sums` creates it."""
 
-    policy: PolicySpec | None
+    policy: Policy
     record: SiteRecord
     ledger: Ledger
     similar_rows: SimilarRows
@@ -148,10 +147,9 @@ class AnalysesGate:
         """Check and count a question, and record it in the ledger. Call this before its answer is computed."""
         asked = read_asked(question)
         self.similar_rows.begin()
-        if self.policy is not None:
-            if isinstance(asked, Step):
-                _check_step(asked, self.policy, masked=self.masked)
-            self.record.count("sums", self.policy.max_sums)
+        if isinstance(asked, Step):
+            _check_step(asked, self.policy, masked=self.masked)
+        self.record.count("sums", self.policy.max_sums)
         step_fields = {"name": asked.analysis, "step": asked.step} if isinstance(asked, Step) else {}
         self.ledger.analysis(question, rows, **step_fields)
 
@@ -160,14 +158,14 @@ class AnalysesGate:
 
         A site without rows for an analysis may answer, with zeros.
         """
-        if min_examples := (self.policy and self.policy.min_examples) or self.min_rows:
+        if min_examples := self.policy.min_examples or self.min_rows:
             sizes = Sizes.of(answer)
             if sizes.rows < min_examples or 0 < sizes.used < min_examples:
                 raise PolicyError("minExamples", f"an analysis needs at least {min_examples} rows that it can use")
 
         asked = read_asked(question)
         self._compare_rows(asked.analysis if isinstance(asked, Step) else None)
-        consents = self.policy is not None and self.policy.show_own_sums
+        consents = self.policy.show_own_sums
         if isinstance(asked, Census):
             return Census.abstention(answer) if consents and asked.objecting else answer
         if consents:
@@ -185,7 +183,7 @@ class AnalysesGate:
             self.similar_rows.admit(self.used_rows(), analysis)
 
 
-def _check_step(step: Step, policy: PolicySpec, *, masked: bool) -> None:
+def _check_step(step: Step, policy: Policy, *, masked: bool) -> None:
     """Raise PolicyError if the policy refuses the details of a step, or if too few sites contribute to it."""
     if step.counts_cells and not policy.allows_regression_details(masked=masked):
         raise PolicyError(

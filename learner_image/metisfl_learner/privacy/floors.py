@@ -3,60 +3,55 @@
 A limit that the policy sets is left to `PolicyRules`. The functions named `check_…` raise PolicyError.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
-from metisfl.sites.floors import (
-    MAX_COLUMNS,
-    MAX_VALUES,
-    MIN_COUNT,
-    STRONG_DELTA,
-    STRONG_EPSILON,
-    SiteLimits,
-    named_data,
-)
+from metisfl.sites.floors import STRONG_DELTA, STRONG_EPSILON, named_data
 from metisfl_learner.privacy.rules import PolicyError, check_table_size
+from metisfl_learner.privacy.site_rules import SiteRules
 from metisfl_learner.terms import Terms, has_texts
 
 _UNLESS_LOWERED = "unless the site's policy sets this limit"
 
 
-def checks(limits: SiteLimits, terms: Terms, own_parameters: Mapping[str, str]) -> Iterator[Callable[[], None]]:
-    """Yield the checks of a federation's terms, each of which raises PolicyError.
+def check_terms(rules: SiteRules, terms: Terms) -> None:
+    """Check a federation's terms, and stop at the first refusal."""
+    for check in checks(rules, terms):
+        check()
 
-    A learner stops at the first refusal, and the review of an offer lists all of them.
-    """
-    if limits.has_floors:
+
+def checks(rules: SiteRules, terms: Terms) -> Iterator[Callable[[], None]]:
+    """Yield the checks of a federation's terms, each of which raises PolicyError. The review of an offer lists all
+    refusals."""
+    if rules.has_floors:
         # What consent would not lift comes first, so that a steward does not consent in vain.
-        yield partial(_check_data, limits, terms, own_parameters)
+        yield partial(_check_data, rules, terms)
         if terms.table:
-            yield partial(_check_min_count, limits, terms)
-            yield partial(_check_table_size, limits, terms)
-    if terms.table and (limits.has_floors or limits.policy is not None):
+            yield partial(_check_min_count, rules, terms)
+            yield partial(_check_table_size, rules, terms)
+    if terms.table and (rules.has_floors or rules.checks_other_values):
         # Imported only here, because other learners start faster without pydantic.
         from metisfl_learner.privacy.single_persons import check_other_values, check_texts
 
-        yield partial(check_texts, limits, terms)
-        yield partial(check_other_values, limits, terms)
-    yield partial(_check_consent, limits, terms)
+        yield partial(check_texts, rules, terms)
+        yield partial(check_other_values, rules, terms)
+    yield partial(_check_consent, rules, terms)
 
 
-def allows_fine_tuning(limits: SiteLimits, terms: Terms) -> bool:
+def allows_fine_tuning(rules: SiteRules, terms: Terms) -> bool:
     """Return False if the learner has a text encoder, of which the site lets it train only the head."""
-    if not (limits.has_floors and has_texts(terms.table)) or terms.evaluator:
+    if rules.fine_tuning or terms.evaluator or not has_texts(terms.table):
         return True
     text = terms.table_spec.text
-    if text is None or text.encoding != "Raw" or text.frozen_encoder:
-        return True
-    return bool(limits.policy and limits.policy.table and limits.policy.table.fine_tuning)
+    return text is None or text.encoding != "Raw" or bool(text.frozen_encoder)
 
 
-def check_fine_tuning(limits: SiteLimits, terms: Terms) -> None:
+def check_fine_tuning(rules: SiteRules, terms: Terms) -> None:
     """Check a training that can change more than a linear head."""
-    if not allows_fine_tuning(limits, terms):
+    if not allows_fine_tuning(rules, terms):
         raise PolicyError(
             "table.fineTuning",
             "a fine-tuned encoder can remember single texts. Train only a head, with the gradient steps of `metisfl "
@@ -64,9 +59,9 @@ def check_fine_tuning(limits: SiteLimits, terms: Terms) -> None:
         )
 
 
-def needs_consent(limits: SiteLimits, terms: Terms) -> bool:
+def needs_consent(rules: SiteRules, terms: Terms) -> bool:
     """Return whether the controller could read this learner's updates, or its sums for analyses or statistics."""
-    if (terms.evaluator and not terms.analyses) or _has_masks_or_noise(limits, terms):
+    if (terms.evaluator and not terms.analyses) or _has_masks_or_noise(rules, terms):
         return False
     if terms.encryption is None:
         return True
@@ -74,12 +69,12 @@ def needs_consent(limits: SiteLimits, terms: Terms) -> bool:
     return terms.encryption.scheme == Scheme.SWARM and terms.collects_statistics
 
 
-def _has_masks_or_noise(limits: SiteLimits, terms: Terms) -> bool:
-    return terms.is_masked or limits.trusts_noise(terms.differential_privacy)
+def _has_masks_or_noise(rules: SiteRules, terms: Terms) -> bool:
+    return terms.is_masked or rules.trusts_noise(terms.differential_privacy)
 
 
-def _check_consent(limits: SiteLimits, terms: Terms) -> None:
-    if limits.plain_updates or not needs_consent(limits, terms):
+def _check_consent(rules: SiteRules, terms: Terms) -> None:
+    if rules.plain_updates or not needs_consent(rules, terms):
         return
     what = "sums" if terms.analyses or terms.only_collects_statistics else "updates"
     remedy = "The study needs masks"
@@ -88,7 +83,7 @@ def _check_consent(limits: SiteLimits, terms: Terms) -> None:
     problem = f"the coordinator could read this site's {what}, which can reveal single examples"
     if terms.differential_privacy is not None:
         problem += f" with an epsilon above {STRONG_EPSILON:g} or a delta above {STRONG_DELTA:g}"
-    if limits.policy is None or limits.policy.plain_updates is None:
+    if rules.policy.spec.plain_updates is None:  # Otherwise, the policy rules consent out.
         remedy += (
             ", or the steward's consent: `metisfl join --allow-plain-updates`, the chart's allowPlainUpdates, or "
             "plainUpdates: true in the policy"
@@ -96,10 +91,10 @@ def _check_consent(limits: SiteLimits, terms: Terms) -> None:
     raise PolicyError("plainUpdates", f"{problem}. {remedy}")
 
 
-def _check_data(limits: SiteLimits, terms: Terms, own_parameters: Mapping[str, str]) -> None:
+def _check_data(rules: SiteRules, terms: Terms) -> None:
     """Check that the federation does not choose which of the site's files is read."""
-    data = named_data(terms.parameters, own_parameters)
-    listed_values = (limits.policy.parameters or {}).get("data", ()) if limits.policy else ()
+    data = named_data(terms.parameters, rules.policy.own_parameters)
+    listed_values = (rules.policy.spec.parameters or {}).get("data", ())
     if data is not None and (data not in listed_values or data == "*"):
         raise PolicyError(
             "parameters",
@@ -108,41 +103,39 @@ def _check_data(limits: SiteLimits, terms: Terms, own_parameters: Mapping[str, s
         )
 
 
-def _check_min_count(limits: SiteLimits, terms: Terms) -> None:
-    policy = limits.policy.table if limits.policy else None
+def _check_min_count(rules: SiteRules, terms: Terms) -> None:
     table = terms.table_spec
-    has_noise_instead = table.is_private and limits.trusts_noise(terms.differential_privacy)
-    if (policy is None or policy.min_count is None) and table.min_count < MIN_COUNT and not has_noise_instead:
-        problem = f"the federation has {table.min_count}, and must have {MIN_COUNT} or more, {_UNLESS_LOWERED}"
+    least = rules.floors.min_count
+    has_noise_instead = table.is_private and rules.trusts_noise(terms.differential_privacy)
+    if table.min_count < least and not has_noise_instead:
+        problem = f"the federation has {table.min_count}, and must have {least} or more, {_UNLESS_LOWERED}"
         raise PolicyError("table.minCount", problem)
 
 
-def _check_table_size(limits: SiteLimits, terms: Terms) -> None:
+def _check_table_size(rules: SiteRules, terms: Terms) -> None:
     # Imported only here, because learners without a table start faster without pydantic.
     from metisfl.spec.derived import recipe_of
 
-    policy = limits.policy.table if limits.policy else None
-    max_columns = MAX_COLUMNS if policy is None or policy.max_columns is None else None
-    max_values = MAX_VALUES if policy is None or policy.max_values is None else None
-    check_table_size(recipe_of(terms.table_spec), max_columns, max_values, f", {_UNLESS_LOWERED}")
+    floors = rules.floors
+    check_table_size(recipe_of(terms.table_spec), floors.max_columns, floors.max_values, f", {_UNLESS_LOWERED}")
 
 
-def min_training_examples(limits: SiteLimits) -> int:
+def min_training_examples(rules: SiteRules) -> int:
     """Return the floor for the training examples behind what has neither masks nor noise, such as a training's loss."""
-    return 0 if limits.plain_updates else limits.min_examples_floor
+    return 0 if rules.plain_updates else rules.floors.min_examples
 
 
-def min_rows(limits: SiteLimits, terms: Terms) -> int:
+def min_rows(rules: SiteRules, terms: Terms) -> int:
     """Return the floor for the rows behind the site's updates, or behind its sums in a study that does not train."""
-    if _has_masks_or_noise(limits, terms):
+    if _has_masks_or_noise(rules, terms):
         return 0
     trains = not (terms.analyses or terms.only_collects_statistics)
-    return min_training_examples(limits) if trains else limits.min_examples_floor
+    return min_training_examples(rules) if trains else rules.floors.min_examples
 
 
-def check_examples(limits: SiteLimits, terms: Terms, examples: int) -> None:
+def check_examples(rules: SiteRules, terms: Terms, examples: int) -> None:
     """Check the number of examples behind an update."""
-    if examples < (least := min_rows(limits, terms)):
+    if examples < (least := min_rows(rules, terms)):
         raise PolicyError(
             "minExamples",
             f"an update without masks or noise needs at least {least} training examples in its steps, "
@@ -150,14 +143,14 @@ def check_examples(limits: SiteLimits, terms: Terms, examples: int) -> None:
         )
 
 
-def check_statistics(limits: SiteLimits, terms: Terms, rows: int | None) -> None:
+def check_statistics(rules: SiteRules, terms: Terms, rows: int | None) -> None:
     """Check that statistics may be sent. `rows` is None while an aggregator does not know their number."""
-    if not limits.plain_updates:
+    if not rules.plain_updates:
         if terms.evaluator:
             raise PolicyError("plainUpdates", "an evaluator has no masks, so it sends no statistics")
         # A controller can also ask for statistics that it has called known.
-        _check_consent(limits, replace(terms, statistics="", preparation=""))
-    if rows is not None and rows < (least := min_rows(limits, terms)):
+        _check_consent(rules, replace(terms, statistics="", preparation=""))
+    if rows is not None and rows < (least := min_rows(rules, terms)):
         problem = f"statistics without masks or noise need at least {least} training examples, {_UNLESS_LOWERED}"
         raise PolicyError("minExamples", problem)
 

@@ -4,6 +4,9 @@ A site cannot rely on the controller, or on the validation of a Federation, beca
 change them. So the site checks every request itself. There is one gate for learners, evaluators and aggregators,
 because a second path would sooner or later lack a check of the first.
 
+`site_rules.py` says what a site allows, and this module says when that is checked. The checks themselves are in
+`rules.py` for the policy, in `floors.py` for the floors, and in `approval.py` for the terms of an approved offer.
+
 The gate checks twice. Before the work, it refuses what the policy forbids, and charges the privacy budget, so that a
 task which is cancelled or crashes has still been paid for. After the work, it checks what really happened, because the
 learner's code may have ignored the task's settings, and removes from the result what must not leave.
@@ -16,9 +19,9 @@ code, but not against code that is written to get around it. Approval and confin
 """
 
 import traceback
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -34,8 +37,8 @@ from metisfl.metrics.private import METRICS, NOISY_COUNTS, as_squared_errors
 from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
-from metisfl.sites.earlier_studies import EarlierStudies
-from metisfl.sites.floors import MIN_COUNT, SiteLimits
+from metisfl.sites.floors import MIN_COUNT
+from metisfl.sites.settings import SiteSettings
 from metisfl.user_code.code_digest import Code
 from metisfl.wire.layout import Buffer
 from metisfl_learner.context.row_tally import DataSize
@@ -47,19 +50,20 @@ from metisfl_learner.privacy.budgets import Budgets, Charge, ChargedSteps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of, instruction_fields
 from metisfl_learner.privacy.metric_details import take_cells, take_details
 from metisfl_learner.privacy.metric_totals import MetricTotals, sizes_of
+from metisfl_learner.privacy.no_policy import Policy
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.own_metrics import OwnMetrics
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.record import SiteRecord, fatal_if_unusable
-from metisfl_learner.privacy.rules import PolicyRules, check_never_private, withhold_metrics
+from metisfl_learner.privacy.rules import check_never_private, withhold_metrics
 from metisfl_learner.privacy.safeguards import Safeguards
+from metisfl_learner.privacy.site_rules import SiteRules, resolve
 from metisfl_learner.privacy.validation import validation_message
 from metisfl_learner.terms import Terms, has_texts
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 if TYPE_CHECKING:
-    from metisfl.sites.policy import PolicySpec
     from metisfl.sites.record import Record
     from metisfl.sites.row_sets import UsedRows
     from metisfl_learner.privacy.analyses import AnalysesGate
@@ -68,7 +72,7 @@ if TYPE_CHECKING:
 
 
 class Gate:
-    """Controls everything that leaves a site: it enforces the policy, charges the privacy budget and writes the ledger.
+    """Controls everything that leaves a site: it enforces its rules, charges the privacy budget and writes the ledger.
 
     Learners, evaluators and aggregators all use it. The `accept…` methods decide whether the learner takes part. The
     `begin_…` methods check and charge a request before the work starts. The `release_…` methods check what really
@@ -80,7 +84,7 @@ class Gate:
 
     def __init__(
         self,
-        rules: PolicyRules | None = None,
+        site: SiteSettings | None = None,
         ledger: Ledger | None = None,
         budgets: Budgets | None = None,
         safeguards: Safeguards | None = None,
@@ -88,44 +92,27 @@ class Gate:
         record: SiteRecord | None = None,
         row_record: Record | None = None,
         approval: Approval | None = None,
-        share_metrics: bool = True,
-        share_sums: bool = True,
-        is_external: bool = False,
-        is_behind_aggregator: bool = False,
-        allows_plain_updates: bool = False,
-        allows_metric_details: bool = False,
-        earlier_studies: EarlierStudies | None = None,
-        own_parameters: Mapping[str, str] | None = None,
         state_dir: Path | None = None,
     ) -> None:
-        """Create a gate for a site.
+        """Create a gate for a `site`, or without one for a study's own learner.
 
-        `rules` are those of the site's policy file. Without `budgets`, differential privacy is refused. A site
-        that `is_external` has floors (`SiteLimits`), unless it `is_behind_aggregator`, or joins one of its
-        `earlier_studies`. `own_parameters` replace those of the federation.
-        `row_record` keeps the rows of analyses, and defaults to that of `record`.
-        `state_dir` keeps the record of the masked totals of metrics, and an external site's own metrics.
+        Without `budgets`, differential privacy is refused. `row_record` keeps the rows of analyses, and defaults to
+        that of `record`. `state_dir` keeps the record of the masked totals of metrics, and an external site's own
+        metrics.
         """
+        self._site = site or SiteSettings()
+        self.rules = resolve(self._site)
+        """The rules for the accepted terms. Before there are any, those for a study that is new to the site."""
         self.ledger = ledger or Ledger()
         self.safeguards = safeguards or Safeguards()
         self.record = record or SiteRecord()
-        may_vote = rules is None or bool(rules.spec.masked_votes)
-        self.totals = MetricTotals(self.ledger, state_dir, self.record.record, may_vote=may_vote)
-        self.own_metrics = OwnMetrics(state_dir if is_external else None)
+        self.totals = MetricTotals(self.ledger, state_dir, self.record.record, may_vote=bool(self._policy.masked_votes))
+        self.own_metrics = OwnMetrics(state_dir if self._site.is_external else None)
         self._row_record = row_record or self.record.record
-        self._rules = rules
-        self._has_floors = is_external and not is_behind_aggregator
-        self.limits = SiteLimits(self._policy, self._has_floors, allows_plain_updates, allows_metric_details)
-        self._earlier_studies = earlier_studies or EarlierStudies()
-        self._examples_in_steps: int | None = None
-        self._own_parameters = own_parameters or {}
         self._approval = approval
         self._budgets = budgets
-        self._share_metrics = share_metrics
-        self._share_sums = share_sums
-        self._is_external = is_external
         self._terms: Terms | None = None
-        self._questions: Questions | None = None
+        self._examples_in_steps: int | None = None
         self._logged_settings = ""
         self._code_files: dict[Path, str] = {}
 
@@ -133,48 +120,33 @@ class Gate:
 
     def accept_entrypoint(self, entrypoint: str) -> None:
         """Check the entrypoint, before its class is imported."""
-        if self._rules is not None:
-            self._rules.check_entrypoint(entrypoint)
+        self.rules.policy.check_entrypoint(entrypoint)
 
     def accept_for_group(self, terms: Terms, table: str) -> None:
         """Check an aggregator's terms, before its group starts. `table` is the group's own copy of `spec.table`, as
         JSON."""
-        self._accept_analyses(terms)
-        if self._rules is not None:
-            self._rules.check_terms(terms)
-            self._rules.check_table(table, collects=not terms.statistics)
-        self._accept_floors(terms)
-        self._accept_floors(replace(terms, table=table))
+        rules = resolve(self._site, terms)
+        _check_expressions_and_analyses(rules, terms)
+        rules.policy.check_terms(terms)
+        rules.policy.check_table(table, collects=not terms.statistics)
+        floors.check_terms(rules, terms)
+        floors.check_terms(rules, replace(terms, table=table))
 
     def accept(self, terms: Terms, log: ContextLogger) -> None:
-        """Check and keep the terms of a Join, before the learner is created."""
+        """Check the terms of a Join, before the learner is created, and keep them with the rules for them."""
+        rules = resolve(self._site, terms)
         if self._approval is not None:
             self._approval.check_terms(terms)
-        self._accept_analyses(terms)
+        _check_expressions_and_analyses(rules, terms)
 
-        if self._rules is not None:
-            self._rules.check_terms(terms)
-            self._rules.check_identities(terms, self.safeguards.identities)
-            if terms.splits_by_time and self._row_record is not None:
-                with fatal_if_unusable():
-                    check_never_private(self._row_record)
-            if terms.evaluator and self.protects_training_rows:
-                log.warning(
-                    "this learner is an evaluator, and the policy's differentialPrivacy does not cover the examples "
-                    "that its class evaluates: it sends their exact metrics. To prevent that, set the policy's "
-                    "maxEvaluations to 0"
-                )
-            # A steward who requires masks may believe that only totals over several sites leave the site.
-            sends_exact_metrics = self._rules.spec.metrics != [] and not (terms.masks_metrics or terms.private_metrics)
-            if self._rules.spec.secure_aggregation is not None and sends_exact_metrics:
-                log.info(
-                    "the policy requires masks, but the site's own metrics leave without them; `metrics: []` in the "
-                    "policy withholds them, and `maskedMetrics` allows totals"
-                )
-        elif terms.parameters:
-            log.info("the federation sets the parameters %s", dict(sorted(terms.parameters.items())))
+        rules.policy.check_terms(terms)
+        rules.policy.check_identities(terms, self.safeguards.identities)
+        if self._row_record is not None and terms.splits_by_time:
+            with fatal_if_unusable():
+                check_never_private(self._row_record)
+        _log_what_policy_leaves_open(rules, terms, log)
 
-        self._accept_floors(terms)
+        floors.check_terms(rules, terms)
         if terms.differential_privacy is not None and self._budgets is None:
             raise FatalError(
                 ExitCode.SETTINGS,
@@ -187,38 +159,21 @@ class Gate:
                 "private statistics and metrics need a split in which one row does not move others, and this learner "
                 "holds out rows by their position, as in release 0.2; start a new federation",
             )
-
         self.safeguards.accept(terms, log)
+
+        self.rules = rules
         self._terms = terms
         if self.adds_to_totals:
             self.totals.accept(terms)
 
-    def _accept_floors(self, terms: Terms) -> None:
-        uids = (terms.federation_uid, *terms.earlier_uids)
-        is_earlier_study = self._earlier_studies.include(uids, terms.parameters, self._own_parameters)
-        self.limits = replace(self.limits, has_floors=self._has_floors and not is_earlier_study)
-        for check in floors.checks(self.limits, terms, self._own_parameters):
-            check()
-
-    def _accept_analyses(self, terms: Terms) -> None:
-        """Check the federation's expressions (`where` and `derived`), its date and its analyses, if it has any."""
-        if terms.has_expressions or terms.splits_by_time or has_texts(terms.table):
-            _check_recipe(terms)
-        if terms.analyses:
-            # Imported only here, because other learners start faster without pydantic.
-            from metisfl_learner.privacy.analyses import check_analyses
-
-            check_analyses(terms, self._policy, is_external=self._is_external, share_sums=self._share_sums)
-
     def accept_examples(self, examples: int) -> None:
         """Check the number of training examples, before it is sent."""
-        if self._rules is not None:
-            self._rules.check_examples(examples)
+        self.rules.policy.check_examples(examples)
         self._check_floor(examples)
 
     def _check_floor(self, training_examples: int) -> None:
         if self._terms is not None:
-            floors.check_examples(self.limits, self._terms, training_examples)
+            floors.check_examples(self.rules, self._terms, training_examples)
 
     def accept_rows(self, tables: Sequence[UsedRows], log: ContextLogger) -> None:
         """Check that the rows which the federation's expressions or date select do not single out a few persons.
@@ -232,22 +187,20 @@ class Gate:
 
             assert self._terms is not None
             for used_rows in tables:
-                SimilarRows(self._terms, self._policy, self._row_record, self.ledger, log).admit(used_rows, TABLE)
+                SimilarRows(self._terms, self.rules, self._row_record, self.ledger, log).admit(used_rows, TABLE)
 
     def accept_script(self, smallest_batch: int | None) -> None:
         """Check a script's declared batch size, which is None if it declares none. A script's loop cannot be
         observed."""
-        if self._rules is not None:
-            self._rules.check_script(smallest_batch)
+        self.rules.policy.check_script(smallest_batch)
 
     def protection(self, terms: Terms, threads: int, log: ContextLogger, warn: Warn) -> Protection:
         """Return a new protection for accepted terms."""
-        masking = None if self._rules is None else self._rules.spec.secure_aggregation
-        return self.safeguards.protection(terms, threads, log, warn, masking)
+        return self.safeguards.protection(terms, threads, log, warn, self._policy.secure_aggregation)
 
     @property
-    def _policy(self) -> PolicySpec | None:
-        return None if self._rules is None else self._rules.spec
+    def _policy(self) -> Policy:
+        return self.rules.policy.spec
 
     @property
     def budget(self) -> pb.DifferentialPrivacy | None:
@@ -260,6 +213,10 @@ class Gate:
         return self._terms is not None and self._terms.private_metrics
 
     @property
+    def _learners_add_noise(self) -> bool:
+        return self._terms is not None and self._terms.learners_add_noise
+
+    @property
     def masks_metrics(self) -> bool:
         """Whether the accepted terms let metrics leave only in masked totals."""
         return self._terms is not None and self._terms.masks_metrics
@@ -269,7 +226,7 @@ class Gate:
         """Whether the learner takes part in masked totals: of all its metrics, or of the details of the result's."""
         terms = self._terms
         has_masks = terms is not None and terms.secure_aggregation is not None and not terms.evaluator
-        return self.masks_metrics or (has_masks and not self.limits.metric_details)
+        return self.masks_metrics or (has_masks and not self.rules.metric_details)
 
     @property
     def protects_training_rows(self) -> bool:
@@ -277,24 +234,15 @@ class Gate:
 
         The controller decides who is an evaluator, so an evaluator must then not treat these rows as held-out rows.
         """
-        return self._rules is not None and self._rules.spec.differential_privacy is not None
+        return self._policy.differential_privacy is not None
 
     @property
     def hides_fractions(self) -> bool:
         """Whether evaluations and scripts only report that they advance. A fraction reveals their number of batches."""
-        return self._rules is not None or (self._terms is not None and self._terms.learners_add_noise)
+        return self.rules.hides_sizes or self._learners_add_noise
 
     def allows_regression_details(self, *, masked: bool) -> bool:
-        return self._policy is None or self._policy.allows_regression_details(masked=masked)
-
-    def reports_units(self, *, shares_errors: bool) -> bool:
-        """Return whether the controller may hear in which columns the site's values lie far from the others'.
-
-        A learner without a policy tells it only if it also shares the texts of its errors, as the study's own do.
-        """
-        if self._policy is None:
-            return shares_errors
-        return bool(self._policy.table and self._policy.table.report_units)
+        return self._policy.allows_regression_details(masked=masked)
 
     @property
     def allows_baseline(self) -> bool:
@@ -320,30 +268,26 @@ class Gate:
         """
         # Imported only here, because learners without a table start faster without pydantic.
         from metisfl_learner.privacy.analyses import AnalysesGate
-        from metisfl_learner.privacy.questions import Questions, StatisticsGate
+        from metisfl_learner.privacy.questions import StatisticsGate
         from metisfl_learner.privacy.similar_rows import SimilarRows
 
-        policy = self._policy
         if terms.analyses:
             assert used_rows is not None or rows is None
-            similar_rows = SimilarRows(terms, policy, self._row_record, self.ledger, log)
+            similar_rows = SimilarRows(terms, self.rules, self._row_record, self.ledger, log)
             return AnalysesGate(
-                policy=policy,
+                policy=self._policy,
                 record=self.record,
                 ledger=self.ledger,
                 similar_rows=similar_rows,
                 used_rows=used_rows,
                 learner_id=terms.learner_id,
                 masked=terms.is_masked,
-                min_rows=floors.min_rows(self.limits, terms),
+                min_rows=floors.min_rows(self.rules, terms),
             )
 
-        if policy is not None and self._questions is None:
-            self._questions = Questions(policy, self.record)  # A collection counts once, also after a reconnection.
         gate = StatisticsGate(
             terms=terms,
-            limits=self.limits,
-            rules=self._rules,
+            rules=self.rules,
             approval=self._approval,
             questions=self._questions,
             budgets=self._budgets,
@@ -358,12 +302,18 @@ class Gate:
             gate.begin(rows)
         return gate
 
+    @cached_property
+    def _questions(self) -> Questions:
+        """The count of questions for statistics. It is kept, so that a collection counts once after a reconnection."""
+        from metisfl_learner.privacy.questions import Questions
+
+        return Questions(self._policy, self.record)
+
     def begin_initialising(self) -> None:
         """Check that the learner may send the initial model. Also raises EncryptionError."""
         if self._approval is not None:
             self._approval.check_initial_model()
-        if self._rules is not None:
-            self._rules.check_initial_model()
+        self.rules.policy.check_initial_model()
         if self.ledger.counts[TRAINING] or self.ledger.counts[EVALUATING]:
             self.safeguards.check_untrained()
 
@@ -371,9 +321,8 @@ class Gate:
         """Check an evaluation against the approval and the policy, count it, and record it in the ledger."""
         if self._approval is not None:
             self._approval.check_evaluation(self.ledger.counts[EVALUATING])
-        if self._rules is not None:
-            self._rules.check_received_values(task.instruction.values)
-            self.record.count("evaluations", self._rules.spec.max_evaluations)
+        self.rules.policy.check_received_values(task.instruction.values)
+        self.record.count("evaluations", self._policy.max_evaluations)
         self.ledger.write(EVALUATING, taskId=task.task_id, modelVersion=task.model_version, **instruction_fields(task))
 
     def begin_training(self, task: pb.Task, log: ContextLogger) -> None:
@@ -389,13 +338,14 @@ class Gate:
         self._examples_in_steps = floors.examples_in_steps(task.training, is_gradient_step=task.gradient_step)
         if self._examples_in_steps is not None:
             self._check_floor(self._examples_in_steps)
-        if self._rules is not None:
-            self._rules.check_training(task.training)
-            if task.gradient_step:
-                self._rules.check_gradient_step()
-            self._rules.check_received_values(task.instruction.values)
-            self.record.count("trainings", self._rules.spec.max_trainings)
-        else:
+
+        self.rules.policy.check_training(task.training)
+        if task.gradient_step:
+            self.rules.policy.check_gradient_step()
+        self.rules.policy.check_received_values(task.instruction.values)
+        self.record.count("trainings", self._policy.max_trainings)
+
+        if self.rules.logs_requests:
             text = ", ".join(f"{name} {value}" for name, value in settings.items())
             if text != self._logged_settings:
                 self._logged_settings = text
@@ -414,15 +364,14 @@ class Gate:
         The steps draw secret samples from `examples` rows. With strong noise, they count as using all rows. With weak
         noise, only the expected size of the samples counts.
         """
-        if self._rules is not None and self._rules.relies_on_noise(self.budget, steps.shared):
-            self._rules.check_examples(examples)
-            self._rules.check_steps(examples, smallest=examples)
+        if self.rules.policy.relies_on_noise(self.budget, steps.shared):
+            self.rules.policy.check_examples(examples)
+            self.rules.policy.check_steps(examples, smallest=examples)
             return examples
 
         sample_size = round(steps.rate * examples)
         used_rows = min(examples, steps.count * sample_size)
-        if self._rules is not None:
-            self._rules.check_samples(used_rows, sample_size)
+        self.rules.policy.check_samples(used_rows, sample_size)
         return used_rows
 
     def charge(self, task: pb.Task, steps: ChargedSteps, context: LearnerContext) -> Charge:
@@ -458,28 +407,27 @@ class Gate:
         return charge
 
     def begin_merging(self, task: pb.Task) -> None:
-        if self._rules is not None:
-            self._rules.check_merge()
+        self.rules.policy.check_merge()
         self.ledger.write("merging", taskId=task.task_id, round=task.round, updates=len(task.updates))
 
     @property
     def allows_gradient_steps(self) -> bool:
-        return self._rules is None or bool(self._rules.spec.gradient_steps)
+        return bool(self._policy.gradient_steps)
 
     @property
     def allows_fine_tuning(self) -> bool:
-        return self._terms is None or floors.allows_fine_tuning(self.limits, self._terms)
+        return self._terms is None or floors.allows_fine_tuning(self.rules, self._terms)
 
     def check_fine_tuning(self) -> None:
         """Check a training that can change more than a linear head."""
         if self._terms is not None:
-            floors.check_fine_tuning(self.limits, self._terms)
+            floors.check_fine_tuning(self.rules, self._terms)
 
     def usage(self) -> Usage | None:
         """Return a new count of the rows of one training; None if the policy does not depend on them."""
-        if self._rules is None or not self._rules.limits_rows:
+        if not self.rules.policy.limits_rows:
             return None
-        return Usage(self._rules.spec.min_batch_size)
+        return Usage(self._policy.min_batch_size)
 
     # ---- what has happened
 
@@ -508,8 +456,7 @@ class Gate:
         policy's checks have not seen them. An evaluator's count can include the rows that learners train on. The number
         of partitions is the controller's own choice.
         """
-        is_private = self._terms is not None and self._terms.learners_add_noise
-        if self._rules is not None or is_private:
+        if self.rules.hides_sizes or self._learners_add_noise:
             return size._replace(usable_rows=None, rows_without_target=0)
         return size
 
@@ -541,8 +488,8 @@ class Gate:
     ) -> list[pb.MetricSums]:
         """Return the noisy sums of a learner's own evaluation with private metrics, or none if they must not be sent.
         `histogram` evaluates the model on `examples` examples. `limit` is `TableAccess.error_limit`."""
-        policy_allows = self._rules is None or self._rules.allows_histogram(examples, has_errors=limit is not None)
-        if not (self._share_sums and policy_allows):
+        policy_allows = self.rules.policy.allows_histogram(examples, has_errors=limit is not None)
+        if not (self.rules.share_sums and policy_allows):
             warn(
                 "MetricsWithheld",
                 "private metrics are not sent with --no-sums or shareSums: false, if the policy's metrics lack one of "
@@ -578,7 +525,7 @@ class Gate:
 
         `examples` is the total that its learners have counted, or 0 if one of them has not counted.
         """
-        if self._rules is None or not self._rules.limits_rows:
+        if not self.rules.policy.limits_rows:
             return
         if examples:
             self._record_and_check_rows(task, examples, smallest=None)
@@ -588,10 +535,9 @@ class Gate:
             )
 
     def _record_and_check_rows(self, task: pb.Task, examples: int, smallest: int | None) -> None:
-        assert self._rules is not None
         step = {} if smallest is None else {"smallestStep": smallest}
         self.ledger.write("usage", taskId=task.task_id, observed=True, examples=examples, **step)
-        self._rules.check_steps(examples, smallest)
+        self.rules.policy.check_steps(examples, smallest)
 
     def _report_unobserved_steps(self, task: pb.Task, warn: Warn, cause: str) -> None:
         self.ledger.write("usage", taskId=task.task_id, observed=False)
@@ -608,20 +554,19 @@ class Gate:
             raise LearnerError("the group has a larger privacy budget than the federation; run `metisfl join` again")
         if self.masks_metrics:
             del report.metrics[:], report.undefined_metrics[:]
-        if not self.limits.metric_details:
+        if not self.rules.metric_details:
             take_cells(report.metrics, report.undefined_metrics)
-        if self._rules is not None:
-            self._rules.check_examples(report.examples)
-            self._rules.check_sent_values(report.values)
-            self._rules.drop_metrics(report, warn)
+        self.rules.policy.check_examples(report.examples)
+        self.rules.policy.check_sent_values(report.values)
+        self.rules.policy.drop_metrics(report, warn)
         self._check_floor(report.examples)
         # Masks do not hide the loss of a training, which a single step computes from a single batch.
         trained_examples = min(report.examples, self._examples_in_steps or report.examples)
-        withhold_metrics(report, trained_examples, floors.min_training_examples(self.limits), warn)
+        withhold_metrics(report, trained_examples, floors.min_training_examples(self.rules), warn)
 
-        if self._rules is None or self._rules.group is None:
+        if self.rules.policy.group is None:
             report.used_examples = 0  # Only the site's own aggregator gets it.
-        if not self._share_metrics:
+        if not self.rules.share_metrics:
             report.metrics_for_means.extend(report.metrics)
             del report.metrics[:], report.undefined_metrics[:]
 
@@ -648,17 +593,16 @@ class Gate:
             evaluation.CopyFrom(without_exact_metrics)
         elif self.masks_metrics:
             self._hold_for_total(evaluation, warn, model_digest())
-        if self._rules is not None:
-            self._rules.drop_metrics(evaluation, warn)
-        if not (self.private_metrics and self.limits.trusts_noise(self.budget)):
-            withhold_metrics(evaluation, evaluation.examples, self.limits.min_examples_floor, warn)
-        if not self._share_metrics:
+        self.rules.policy.drop_metrics(evaluation, warn)
+        if not (self.private_metrics and self.rules.trusts_noise(self.budget)):
+            withhold_metrics(evaluation, evaluation.examples, self.rules.floors.min_examples, warn)
+        if not self.rules.share_metrics:
             evaluation.only_for_means = True
             # No mean needs these.
             del evaluation.undefined_metrics[:], evaluation.local_baseline[:]
-        if not self._share_sums:
+        if not self.rules.share_sums:
             del evaluation.sums[:]
-        if not (self.limits.metric_details or self.masks_metrics):
+        if not (self.rules.metric_details or self.masks_metrics):
             self._keep_details(evaluation, persons, model_digest)
 
         self._hide_small_counts(evaluation, warn, persons)
@@ -670,29 +614,25 @@ class Gate:
         self, evaluation: pb.Evaluation, outcomes: Outcomes, model_digest: Callable[[], str]
     ) -> None:
         """Add to a released evaluation what may leave for its validation, and keep the sums that need masks."""
-        is_private = self._terms is not None and (self._terms.learners_add_noise or self.private_metrics)
-        if is_private or evaluation.examples < self.limits.min_examples:
+        is_private = self._learners_add_noise or self.private_metrics
+        if is_private or evaluation.examples < self.rules.min_examples:
             return
         evaluation.validation.SetInParent()  # Even an empty one lets the result say why it has no intervals.
-        # Without a policy, only the study's own learners have the permissions.
-        policy = self._policy
-        if not (policy.intervals if policy else not self._is_external):
+        if not self.rules.intervals:
             return
-        if policy and not policy.subgroups:
+        if not self._policy.subgroups:
             outcomes = replace(outcomes, subgroups=None)
-        needs_masks = self.masks_metrics or not self.limits.metric_details
-        shows_own = self._share_metrics and not self.masks_metrics
-
-        def allows(metric: str, *, masked: bool) -> bool:
-            return self._rules is None or self._rules.allows_metric(metric, masked=masked)
+        needs_masks = self.masks_metrics or not self.rules.metric_details
+        shows_own = self.rules.share_metrics and not self.masks_metrics
+        allows = self.rules.policy.allows_metric
 
         # The publication of a study without a table has the usual limit.
         min_count = self._min_count if self._terms and self._terms.table else max(self._min_count, MIN_COUNT)
         message = validation_message(
             outcomes,
             min_count,
-            allows_cells=self.limits.metric_details,
-            allows_sums=lambda metric: self._share_sums and allows(metric, masked=needs_masks),
+            allows_cells=self.rules.metric_details,
+            allows_sums=lambda metric: self.rules.share_sums and allows(metric, masked=needs_masks),
             allows_own=lambda metric: shows_own and allows(metric, masked=False),
         )
         if needs_masks:
@@ -704,9 +644,8 @@ class Gate:
 
     def _hold_for_total(self, evaluation: pb.Evaluation, warn: Warn, model_digest: str) -> None:
         """Keep the metrics that may be added to a masked total, and leave only their names in the evaluation."""
-        if self._rules is not None:
-            self._rules.drop_metrics(evaluation, warn, masked=True)
-        if not self._share_sums:
+        self.rules.policy.drop_metrics(evaluation, warn, masked=True)
+        if not self.rules.share_sums:
             del evaluation.sums[:]
         evaluation.CopyFrom(self.totals.hold(evaluation, self._min_count, model_digest))
 
@@ -722,7 +661,7 @@ class Gate:
             return
         # The bins of an aggregator's learners may be merged already, and a total would then understate the error.
         is_merged = any(metric.name == calibration.AT_MOST for metric in evaluation.metrics)
-        if is_merged or (self._rules is not None and not self._rules.allows_metric(CALIBRATION, masked=True)):
+        if is_merged or not self.rules.policy.allows_metric(CALIBRATION, masked=True):
             for sums in [sums for sums in details.sums if sums.name == CALIBRATION]:
                 details.sums.remove(sums)
 
@@ -758,13 +697,43 @@ class Gate:
     def _min_count(self) -> int:
         """The `table.minCount` of the federation or of the site, whichever is larger."""
         table = self._terms.table if self._terms else ""
-        policy_min_count = self.limits.min_count or 1
+        own_min_count = self.rules.min_count or 1
         if not table:
-            return policy_min_count
+            return own_min_count
         # Imported only here, because learners without a table start faster without pydantic.
         from metisfl.spec.derived import read_table
 
-        return max(read_table(table).min_count, policy_min_count)
+        return max(read_table(table).min_count, own_min_count)
+
+
+def _log_what_policy_leaves_open(rules: SiteRules, terms: Terms, log: ContextLogger) -> None:
+    """Tell the steward what these terms let happen that they may not expect."""
+    policy = rules.policy.spec
+    if terms.evaluator and policy.differential_privacy is not None:
+        log.warning(
+            "this learner is an evaluator, and the policy's differentialPrivacy does not cover the examples that its "
+            "class evaluates: it sends their exact metrics. To prevent that, set the policy's maxEvaluations to 0"
+        )
+    # A steward who requires masks may believe that only totals over several sites leave the site.
+    sends_exact_metrics = policy.metrics != [] and not (terms.masks_metrics or terms.private_metrics)
+    if policy.secure_aggregation is not None and sends_exact_metrics:
+        log.info(
+            "the policy requires masks, but the site's own metrics leave without them; `metrics: []` in the policy "
+            "withholds them, and `maskedMetrics` allows totals"
+        )
+    if rules.logs_requests and terms.parameters:
+        log.info("the federation sets the parameters %s", dict(sorted(terms.parameters.items())))
+
+
+def _check_expressions_and_analyses(rules: SiteRules, terms: Terms) -> None:
+    """Check the federation's expressions (`where` and `derived`), its date and its analyses, if it has any."""
+    if terms.has_expressions or terms.splits_by_time or has_texts(terms.table):
+        _check_recipe(terms)
+    if terms.analyses:
+        # Imported only here, because other learners start faster without pydantic.
+        from metisfl_learner.privacy.analyses import check_analyses
+
+        check_analyses(terms, rules)
 
 
 def _check_recipe(terms: Terms) -> None:

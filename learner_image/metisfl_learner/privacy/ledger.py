@@ -51,7 +51,7 @@ class SiteChoices:
     command: Sequence[str] = ()
     confinement: str = ""
     allows_plain_updates: bool | None = None
-    """See `SiteLimits.allows_plain_updates`. It is None unless `metisfl join` has started the learner."""
+    """See `SiteSettings.allows_plain_updates`. It is None unless `metisfl join` has started the learner."""
 
     def fields(self) -> dict[str, Any]:
         """Return the fields of a ledger entry, without what looks like a password: a ledger is shown to auditors."""

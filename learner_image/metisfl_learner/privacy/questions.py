@@ -7,8 +7,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from metisfl.logs import ContextLogger
-from metisfl.sites.floors import SiteLimits
-from metisfl.sites.policy import PolicySpec
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import TableSpec, comparable
 from metisfl.tables.batches import batches_of
@@ -22,9 +20,11 @@ from metisfl_learner.privacy import floors
 from metisfl_learner.privacy.approval import Approval
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.ledger import Ledger
+from metisfl_learner.privacy.no_policy import Policy
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.privacy.site_rules import SiteRules
 from metisfl_learner.terms import Terms
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
@@ -41,7 +41,7 @@ class Questions:
     needs begins a new one.
     """
 
-    policy: PolicySpec
+    policy: Policy
     record: SiteRecord
     _collection: tuple[Terms, int] | None = None
     """The terms and the number of rows of the current collection."""
@@ -87,13 +87,12 @@ class Questions:
 
 @dataclass(frozen=True)
 class StatisticsGate:
-    """Applies the site's policy to each answer about the statistics. `Gate.begin_sums` creates it."""
+    """Applies the site's rules to each answer about the statistics. `Gate.begin_sums` creates it."""
 
     terms: Terms
-    limits: SiteLimits
-    rules: PolicyRules | None
+    rules: SiteRules
     approval: Approval | None
-    questions: Questions | None
+    questions: Questions
     budgets: Budgets | None
     ledger: Ledger
     log: ContextLogger
@@ -112,17 +111,15 @@ class StatisticsGate:
         self._require_noise(self.terms.private_statistics)
         if self.approval is not None:
             self.approval.check_statistics()
-        if self.rules is not None:
-            self.rules.check_statistics(rows)
-        floors.check_statistics(self.limits, self.terms, rows)
+        self.rules.policy.check_statistics(rows)
+        floors.check_statistics(self.rules, self.terms, rows)
 
     def begin_answer(self, question: str, rows: int) -> None:
         """Check and count a question, and record it in the ledger. Call this before its answer is computed."""
         self.begin(rows)
         self._require_noise(_is_private_question(question))
-        if self.rules is not None:
-            self.rules.check_table(self.terms.table, collects=True)
-        if self.questions is not None:
+        self.rules.policy.check_table(self.terms.table, collects=True)
+        if self.rules.counts_statistics:
             self.questions.admit(self.terms, question, rows)
         self.accept_rows()
         self.ledger.question(question, rows)
@@ -133,7 +130,7 @@ class StatisticsGate:
         if isinstance(asked, PrivateQuestion) and not self.is_aggregator:
             assert self.budgets is not None
             return NoisyAnswers(self.terms, self.budgets, self.ledger, self._warn).statistics(asked, answer)
-        if isinstance(asked, ValuePresence) and self.rules is not None and self.rules.spec.show_own_sums:
+        if isinstance(asked, ValuePresence) and self.rules.policy.spec.show_own_sums:
             return asked.consenting(answer)
         if isinstance(asked, Moments):
             self._warn_of_constant_columns(asked, answer)

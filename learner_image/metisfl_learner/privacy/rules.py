@@ -22,6 +22,7 @@ from metisfl.proto.v1 import model_pb2
 from metisfl.shared_noise import SharedStep
 from metisfl.sites.floors import STRONG_DELTA, STRONG_EPSILON, is_strong
 from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.privacy.no_policy import Policy
 from metisfl_learner.terms import Terms, has_expressions, has_texts, splits_by_time
 from metisfl_reader.options import could_convert, could_filter, could_rename
 
@@ -43,7 +44,7 @@ class PolicyError(FatalError):
         super().__init__(ExitCode.POLICY, f"{POLICY_REFUSAL}, spec.{name}: {problem}")
 
 
-def check_parameter(policy: PolicySpec, name: str, value: str, setter: str = "the federation") -> None:
+def check_parameter(policy: Policy, name: str, value: str, setter: str = "the federation") -> None:
     """Check a parameter of the learner's class, or of a custom analysis. Raises PolicyError."""
     if policy.parameters is None:
         return
@@ -54,13 +55,13 @@ def check_parameter(policy: PolicySpec, name: str, value: str, setter: str = "th
         raise PolicyError("parameters", f"{setter} may not set the parameter {name!r} to {value!r}")
 
 
-def check_expressions(policy: PolicySpec) -> None:
+def check_expressions(policy: Policy) -> None:
     """Raise PolicyError unless the policy allows `spec.where` and `spec.derived`."""
     if not policy.expressions:
         raise PolicyError("expressions", "the federation has where or derived, which the policy must allow")
 
 
-def _check_time_split(policy: PolicySpec) -> None:
+def _check_time_split(policy: Policy) -> None:
     """Raise PolicyError unless the policy allows `table.time`.
 
     A privacy budget rules it out for evaluators too, whose exact metrics would cover rows that were trained on.
@@ -83,34 +84,25 @@ def check_never_private(record: Record) -> None:
 class PolicyRules:
     """The rules of a site's policy. The methods named `check_…` raise PolicyError."""
 
-    spec: PolicySpec
+    spec: Policy
     own_parameters: Mapping[str, str] = field(default_factory=dict)
     """The site's own parameters. They replace the federation's, whose values therefore do not matter."""
 
     group: PolicySpec | None = None
     """For a learner behind the site's own aggregator: the whole policy, of which `spec` is its part."""
 
+    reserves_table_options: bool = True
+    """Whether only the site may set those options for reading the table that could evade a rule."""
+
     @classmethod
     def of_member(cls, policy: PolicySpec) -> PolicyRules:
-        """Return the rules for a learner behind the site's own aggregator. That learner enforces what the aggregator
-        cannot see: which columns and rows are read, the size of each step, and the privacy budget."""
-        names = (
-            "dataset",
-            "differential_privacy",
-            "min_batch_size",
-            "table",
-            "analyses",
-            "min_time_step",
-            "expressions",
-            "row_sets",
-            "row_set_exceptions",
-        )
-        member_fields = {name: getattr(policy, name) for name in names}
-        return cls(type(policy)(**member_fields), group=policy)
+        """Return the rules for a learner behind the site's own aggregator."""
+        # A group's parameters include the site's own. Its aggregator has checked those of the federation.
+        return cls(policy.for_members(), group=policy, reserves_table_options=False)
 
     @property
     def min_examples(self) -> int:
-        """The policy's own minExamples. The gate applies the floor, which depends on how an answer is protected."""
+        """The policy's own minExamples. `floors.py` applies the floor, which depends on how an answer is protected."""
         return self.spec.min_examples or 0
 
     def check_entrypoint(self, entrypoint: str) -> None:
@@ -134,7 +126,7 @@ class PolicyRules:
             self._check_masks(terms.secure_aggregation)
             self._check_budget(terms.differential_privacy)
             # Otherwise, the federation could name a column in which every row is another person.
-            if terms.protected_person and self.spec.protected_person == "":
+            if self.spec.protected_person == "" and terms.protected_person:
                 raise PolicyError("table.person", "with unit Person, the policy must name the column of the persons")
 
     def check_identities(self, terms: Terms, identities: Identities | None) -> None:
@@ -160,10 +152,9 @@ class PolicyRules:
             _check_time_split(self.spec)
         if not declaration:
             return
-        table_policy = self.spec.table
-        if has_texts(declaration) and not (table_policy and table_policy.texts):
+        if not self.spec.allows_texts and has_texts(declaration):
             raise PolicyError("table.texts", "the federation has a column of type Text, which the policy must allow")
-        if table_policy is None:
+        if (table_policy := self.spec.table) is None:
             return
         # Imported only here, because learners without a policy start faster without pydantic.
         from metisfl.spec.derived import read_table, recipe_of
@@ -351,8 +342,8 @@ class PolicyRules:
 
         A value that the policy lists explicitly is allowed.
         """
-        if self.group:
-            return  # A group's parameters include the site's own. Its aggregator has checked those of the federation.
+        if not self.reserves_table_options:
+            return
         allowed_values = self.spec.parameters or {}
         for name in names:
             if parameters[name] not in allowed_values.get(name, ()):

@@ -18,7 +18,6 @@ from numpy.typing import NDArray
 
 from metisfl.logs import ContextLogger
 from metisfl.sites.budget_file import RecordError
-from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_history import Notice, Outcome, RecordedSet, RowHistory
 from metisfl.sites.row_sets import TABLE, Difference, RowSet, RowSetComparison, Snapshot, UsedRows
@@ -27,10 +26,8 @@ from metisfl.text import plural
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.privacy.site_rules import SiteRules
 from metisfl_learner.terms import Terms
-
-_USUAL_MIN_COUNT = 11
-"""The `table.minCount` of a policy that sets none. Otherwise, a study could switch the rule off with its own."""
 
 
 class _Similar(NamedTuple):
@@ -166,18 +163,15 @@ class SimilarRows:
     """
 
     def __init__(
-        self, terms: Terms, policy: PolicySpec | None, record: Record | None, ledger: Ledger, log: ContextLogger
+        self, terms: Terms, rules: SiteRules, record: Record | None, ledger: Ledger, log: ContextLogger
     ) -> None:
         self._terms = terms
         self._record = record
         self._ledger = ledger
         self._log = log
-        self._refuses = policy is not None and policy.refuses_similar_rows
-        self._exceptions = (policy and policy.row_set_exceptions) or ()
-        policy_min_count = 1
-        if policy is not None:
-            policy_min_count = (policy.table and policy.table.min_count) or _USUAL_MIN_COUNT
-        self._min_count = max(terms.table_spec.min_count, policy_min_count)
+        self._refuses = rules.policy.spec.refuses_similar_rows
+        self._exceptions = rules.policy.spec.row_set_exceptions or ()
+        self._min_count = max(terms.table_spec.min_count, rules.min_row_difference)
         self._in_memory = RowHistory()
         self._study: _Study | None = None
         self._judged: set[str | None] = set()

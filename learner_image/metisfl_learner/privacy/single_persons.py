@@ -3,23 +3,23 @@
 The functions raise PolicyError. They depend only on the terms, so a refusal says nothing about the site's rows.
 """
 
-from metisfl.sites.floors import STRONG_DELTA, STRONG_EPSILON, SiteLimits
+from metisfl.sites.floors import STRONG_DELTA, STRONG_EPSILON
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import MIN_TEXTS, TextEncoding
 from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.privacy.site_rules import SiteRules
 from metisfl_learner.terms import Terms
 
 _STRONG_NOISE = f"an epsilon up to {STRONG_EPSILON:g} with a delta up to {STRONG_DELTA:g}"
 
 
-def check_texts(limits: SiteLimits, terms: Terms) -> None:
+def check_texts(rules: SiteRules, terms: Terms) -> None:
     """Check what a training learns from hashed words. `PolicyRules` checks a `minTexts` that the policy states."""
     text = terms.table_spec.text
-    if text is None or text.encoding is TextEncoding.RAW or terms.evaluator or not limits.has_floors:
+    if text is None or text.encoding is TextEncoding.RAW or terms.evaluator:
         return
-    policy = limits.policy and limits.policy.table
-    has_floor = not (policy and policy.min_texts) and not limits.trusts_noise(terms.differential_privacy)
+    has_floor = rules.floors.hides_rare_words and not rules.trusts_noise(terms.differential_privacy)
     if has_floor and text.min_texts_or_default < MIN_TEXTS:
         raise PolicyError(
             "table.minTexts",
@@ -28,7 +28,7 @@ def check_texts(limits: SiteLimits, terms: Terms) -> None:
         )
 
 
-def check_other_values(limits: SiteLimits, terms: Terms) -> None:
+def check_other_values(rules: SiteRules, terms: Terms) -> None:
     """Check that the site can pool the rare values of each category with `other`, unless it may keep them.
 
     Pooling only makes a model's input coarser. It would falsify a target, a criterion or an analysis. With
@@ -37,7 +37,7 @@ def check_other_values(limits: SiteLimits, terms: Terms) -> None:
     table = terms.table_spec
     recipe = recipe_of(table)
     names = [column.name for column in recipe.table.columns if column.other is not None]
-    if not (names and limits.pools_rare_values):
+    if not (names and rules.checks_other_values):
         return
 
     analyses = read_analyses(terms.analyses) if terms.analyses else []
@@ -52,6 +52,6 @@ def check_other_values(limits: SiteLimits, terms: Terms) -> None:
     for use, read in readers.items():
         if name := next((name for name in names if name in read), None):
             raise PolicyError("table.otherValues", f"column {name!r}, which {use}, has other. {remedy}")
-    if terms.differential_privacy is not None and not limits.trusts_noise(terms.differential_privacy):
+    if terms.differential_privacy is not None and not rules.trusts_noise(terms.differential_privacy):
         problem = f"column {names[0]!r} has other, whose rare values only noise for {_STRONG_NOISE} hides"
         raise PolicyError("table.otherValues", f"{problem}. {remedy}")

@@ -326,8 +326,6 @@ def _prepare(
     group = None
     if settings.group_rows is not None:
         group = GroupRows(settings.group_rows, settings.ordinal or 0, settings.row_parts)
-    # A site's aggregator sees no rows, so the learners that it has started pool their rare values.
-    limits = gate.limits if group is None else replace(gate.limits, has_floors=True)
     context = context_of(
         terms,
         logs.logger(settings.entrypoint, learner=terms.learner_id, federation=terms.federation),
@@ -341,8 +339,8 @@ def _prepare(
             group=group,
             splitting=splitting,
             leaves_out_subgroups=gate.allows_regression_details(masked=False),
-            pools_below=max(1, limits.min_count) if limits.pools_rare_values else 0,
-            reports_units=gate.reports_units(shares_errors=settings.share_errors),
+            pools_below=gate.rules.pools_below,
+            reports_units=gate.rules.reports_units,
         ),
         state_dir=settings.state_dir,
         fixed_seeds=settings.fixed_seeds,

@@ -54,10 +54,10 @@ class Settings:
     """Send the messages of exceptions to the controller, which may contain data, and not only their types."""
 
     allows_plain_updates: bool = False
-    """See `SiteLimits.allows_plain_updates`."""
+    """See `SiteSettings.allows_plain_updates`."""
 
     allows_metric_details: bool = False
-    """See `SiteLimits.allows_metric_details`."""
+    """See `SiteSettings.allows_metric_details`."""
 
     accept: frozenset[str] = frozenset()
     """The faults that this site accepts."""

@@ -6,41 +6,59 @@ from metisfl import logs
 from metisfl.sites.budget_file import RecordError
 from metisfl.sites.earlier_studies import EarlierStudies
 from metisfl.sites.record import Record, limits_of
+from metisfl.sites.settings import SiteSettings
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.budgets import Budgets, SiteBudget
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.identity_files import read_identities
 from metisfl_learner.privacy.ledger import Ledger, SiteChoices
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.process.settings import Settings
 
 if TYPE_CHECKING:
+    from metisfl.sites.policy import PolicySpec
     from metisfl_learner.privacy.approval import Approval
 
 
 def site_gate(settings: Settings) -> Gate:
     """Return the gate that applies the site's policy, keys and budgets. Raises FatalError."""
-    rules, approval = _read_policy(settings)
+    policy, approval = _read_policy(settings)
     identities = None
     if settings.identity is not None and settings.peers is not None:
         identities = read_identities(settings.identity, settings.peers)
 
-    has_policy = rules is not None
+    has_policy = policy is not None
     is_external = settings.outcome_file is not None and not settings.group_member
     consent = settings.allows_plain_updates if is_external else None
-    site = SiteChoices(settings.entrypoint, settings.parameters, settings.command, settings.confinement, consent)
+    choices = SiteChoices(settings.entrypoint, settings.parameters, settings.command, settings.confinement, consent)
     ledger_dir = settings.state_dir if settings.ledger or has_policy else None
-    ledger = Ledger(ledger_dir, required=has_policy, site=site)
+    ledger = Ledger(ledger_dir, required=has_policy, site=choices)
 
-    record = _open_record(settings, rules)
-    site_budget = _site_budget(settings, rules, record)
+    record = _open_record(settings, policy)
+    site_budget = _site_budget(settings, policy, record)
     dataset = None if settings.group_member else record  # The learners of a group have different rows.
     budgets = None if settings.state_dir is None else Budgets(settings.state_dir, site_budget, dataset)
 
+    earlier_studies = EarlierStudies()
+    if is_external and settings.state_dir:
+        earlier_studies = EarlierStudies.read(settings.state_dir)
+    site = SiteSettings(
+        policy,
+        settings.parameters,
+        is_external=is_external,
+        # The bundle of an approved offer is the coordinator's, whatever it says.
+        is_behind_aggregator=settings.behind_aggregator and approval is None,
+        is_group_member=settings.group_member,
+        earlier_studies=earlier_studies,
+        allows_plain_updates=settings.allows_plain_updates,
+        allows_metric_details=settings.allows_metric_details,
+        share_metrics=settings.share_metrics,
+        share_sums=settings.share_sums,
+        share_errors=settings.share_errors,
+    )
     return Gate(
-        rules,
+        site,
         ledger,
         budgets,
         Safeguards(identities, settings.state_dir, settings.model_key),
@@ -48,15 +66,6 @@ def site_gate(settings: Settings) -> Gate:
         record=SiteRecord() if settings.group_member else record,
         row_record=record.record,
         approval=approval,
-        share_metrics=settings.share_metrics,
-        share_sums=settings.share_sums,
-        is_external=is_external,
-        # The bundle of an approved offer is the coordinator's, whatever it says.
-        is_behind_aggregator=settings.behind_aggregator and approval is None,
-        earlier_studies=EarlierStudies.read(settings.state_dir) if is_external and settings.state_dir else None,
-        allows_plain_updates=settings.allows_plain_updates,
-        allows_metric_details=settings.allows_metric_details,
-        own_parameters=settings.parameters,
         state_dir=settings.state_dir,
     )
 
@@ -71,8 +80,8 @@ def check_entrypoint(gate: Gate, settings: Settings) -> None:
             gate.accept_entrypoint(settings.entrypoint)
 
 
-def _read_policy(settings: Settings) -> tuple[PolicyRules | None, Approval | None]:
-    """Return the rules and the approval in the site's policy file, or None for what is missing. Raises FatalError."""
+def _read_policy(settings: Settings) -> tuple[PolicySpec | None, Approval | None]:
+    """Return the policy and the approval in the site's policy file, or None for what is missing. Raises FatalError."""
     if settings.policy is None:
         return None, None
     # Imported only here, because learners start faster without pydantic.
@@ -84,25 +93,24 @@ def _read_policy(settings: Settings) -> tuple[PolicyRules | None, Approval | Non
         file = read_policy_file(settings.policy)
     except SpecError as error:
         raise FatalError(ExitCode.SETTINGS, f"{settings.policy}: {'; '.join(error.problems)}") from error
-    if settings.group_member:
-        return PolicyRules.of_member(file.spec), None
-    approval = None if file.approved is None else Approval(file.approved, settings.parameters)
-    return PolicyRules(file.spec, settings.parameters), approval
+    if settings.group_member or file.approved is None:
+        return file.spec, None
+    return file.spec, Approval(file.approved, settings.parameters)
 
 
-def _open_record(settings: Settings, rules: PolicyRules | None) -> SiteRecord:
+def _open_record(settings: Settings, policy: PolicySpec | None) -> SiteRecord:
     """Open the record of the data set that the policy names. Without a policy, tasks are only counted in memory.
 
     An unusable record raises FatalError if a limit of the policy needs it, and otherwise only causes a warning.
     """
-    if rules is None:
+    if policy is None:
         return SiteRecord()
     assert settings.state_dir is not None
-    limits = limits_of(rules.spec)
+    limits = limits_of(policy.for_members() if settings.group_member else policy)
     try:
         if settings.budget_dir is None:
             raise RecordError("there is no home directory")
-        record = Record(settings.budget_dir, rules.spec.dataset)
+        record = Record(settings.budget_dir, policy.dataset)
         source = record.attach(settings.state_dir, limits, member=settings.group_member)
         return SiteRecord(record, source)
     except RecordError as error:
@@ -113,9 +121,9 @@ def _open_record(settings: Settings, rules: PolicyRules | None) -> SiteRecord:
         return SiteRecord()
 
 
-def _site_budget(settings: Settings, rules: PolicyRules | None, record: SiteRecord) -> SiteBudget | None:
-    if rules is None or (budget := rules.spec.differential_privacy) is None:
+def _site_budget(settings: Settings, policy: PolicySpec | None, record: SiteRecord) -> SiteBudget | None:
+    if policy is None or (budget := policy.differential_privacy) is None:
         return None
     epsilon = float(budget.max_epsilon)
     delta = float(budget.delta)
-    return SiteBudget(record, epsilon, delta, members=settings.group_member, person=rules.spec.protected_person)
+    return SiteBudget(record, epsilon, delta, members=settings.group_member, person=policy.protected_person)

@@ -7,9 +7,9 @@ from functools import partial
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.federation.terms import differential_privacy_of, training_of
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.floors import SiteLimits
 from metisfl.sites.policy import PolicySpec, TablePolicy
 from metisfl.sites.record import Record, limits_of
+from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.studies import analyses_json
 from metisfl.wire.transport import Transport
@@ -17,6 +17,7 @@ from metisfl_learner.learner import PartitionPlace
 from metisfl_learner.privacy import floors
 from metisfl_learner.privacy.analyses import check_analyses
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules, check_never_private
+from metisfl_learner.privacy.site_rules import SiteRules, resolve
 from metisfl_learner.terms import Terms
 from metisfl_site.offers import limits
 
@@ -38,24 +39,23 @@ def conflicts(
     # A check ends at its first conflict, so the fields of the policy are also applied one by one.
     checks: list[Callable[[], None]] = []
     for part in (policy, *(_single_field_policy(policy, name) for name in sorted(policy.model_fields_set))):
-        checks += _checks(PolicyRules(part, own_parameters), study, whole=part is policy)
+        checks += _checks(resolve(SiteSettings(part, own_parameters, is_external=True)), study, whole=part is policy)
     checks += [partial(PolicyRules(policy).check_received_values, [pb.Value(name=name)]) for name in rule_values or ()]
     if gradient_steps and study.trains:
         checks.append(PolicyRules(policy).check_gradient_step)
     return _reasons(checks)
 
 
-def beyond_floors(
-    allowed: SiteLimits, study: StudyTerms, own_parameters: Mapping[str, str], *, gradient_steps: bool
-) -> list[str]:
+def beyond_floors(site: SiteSettings, study: StudyTerms, *, gradient_steps: bool) -> list[str]:
     """Return the reasons for which a site would refuse the study because of its floors, or for lack of consent."""
     terms = replace(learner_terms(study), parameters=study.parameters)
-    checks = list(floors.checks(allowed, terms, own_parameters))
+    rules = resolve(site, terms)
+    checks = list(floors.checks(rules, terms))
     if study.trains and not gradient_steps:
-        checks.append(partial(floors.check_fine_tuning, allowed, terms))
+        checks.append(partial(floors.check_fine_tuning, rules, terms))
     examples = floors.examples_in_steps(training_of(study.training, 0).message(), is_gradient_step=gradient_steps)
     if study.trains and examples is not None:
-        checks.append(partial(floors.check_examples, allowed, terms, examples))
+        checks.append(partial(floors.check_examples, rules, terms, examples))
     return _reasons(checks)
 
 
@@ -123,19 +123,20 @@ def learner_terms(study: StudyTerms) -> Terms:
     )
 
 
-def _checks(rules: PolicyRules, study: StudyTerms, *, whole: bool) -> Iterator[Callable[[], None]]:
+def _checks(rules: SiteRules, study: StudyTerms, *, whole: bool) -> Iterator[Callable[[], None]]:
     """Yield the checks that a learner makes. `whole` says that the rules have the whole policy, and not one field."""
     terms = learner_terms(study)
-    yield partial(rules.check_entrypoint, study.entrypoint)
-    yield partial(rules.check_terms, terms)
+    policy = rules.policy
+    yield partial(policy.check_entrypoint, study.entrypoint)
+    yield partial(policy.check_terms, terms)
     if whole:  # The policy's `table` and `parameters` together decide about a parameter.
         for name, value in sorted(study.parameters.items()):
-            yield partial(rules.check_terms, replace(terms, parameters={name: value}))
+            yield partial(policy.check_terms, replace(terms, parameters={name: value}))
     if study.analyses and whole:  # A part of the policy would lack the list of analyses, and allow none.
-        yield partial(check_analyses, terms, rules.spec, is_external=True)
+        yield partial(check_analyses, terms, rules)
     if study.has_statistics:
-        yield partial(rules.check_statistics, None)
+        yield partial(policy.check_statistics, None)
     if study.trains:
-        yield partial(rules.check_training, training_of(study.training, 0).message())
-        if study.training.steps and not rules.relies_on_noise(terms.differential_privacy):
-            yield partial(rules.check_steps, study.training.steps * study.training.batch_size)
+        yield partial(policy.check_training, training_of(study.training, 0).message())
+        if study.training.steps and not policy.relies_on_noise(terms.differential_privacy):
+            yield partial(policy.check_steps, study.training.steps * study.training.batch_size)

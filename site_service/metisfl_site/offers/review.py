@@ -15,10 +15,10 @@ from metisfl.host.extras import CKKS, TABLES
 from metisfl.schemes import Scheme
 from metisfl.sites.budget_file import RecordError
 from metisfl.sites.earlier_studies import EarlierStudies
-from metisfl.sites.floors import SiteLimits
 from metisfl.sites.policy import PolicyFile, PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_history import notice_lines
+from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.studies import analyses_json
 from metisfl_site.installation import Installation
@@ -69,31 +69,31 @@ def conflicts(
         record = record_of(folder, site, terms.dataset)
     except OfferError as error:
         return [f"dataset: {error}"]
-    limits = SiteLimits(
+    settings = SiteSettings(
         site.spec.policy(terms.dataset),
-        has_floors=not (started and _is_earlier_study(folder, offer, dataset.parameters)),
+        dataset.parameters,
+        is_external=True,
+        earlier_studies=_earlier_studies(folder, offer) if started else EarlierStudies(),
         allows_plain_updates=in_person and terms.is_readable,
     )
-    reasons = policy_conflicts(limits, offer, dataset.parameters, record, started=started)
+    reasons = policy_conflicts(settings, offer, record, started=started)
     if terms.scheme.facts.encrypted and dataset.model_key is None:
         reasons.append(f"spec.datasets.{terms.dataset}.modelKey: models are encrypted; get the key from another site")
     return reasons
 
 
-def policy_conflicts(
-    limits: SiteLimits, offer: Offer, parameters: Mapping[str, str], record: Record, *, started: bool
-) -> list[str]:
+def policy_conflicts(site: SiteSettings, offer: Offer, record: Record, *, started: bool) -> list[str]:
     """Return the study's conflicts with the policy and the floors and, unless it has `started`, the limits that are
     already used up.
     """
     # The learner's rules import NumPy and gRPC, which most commands of a site do not need.
     from metisfl_site.offers import conflicts as rules
 
-    policy = limits.policy or PolicySpec()
+    policy = site.policy or PolicySpec()
     # A study that has started under release 0.10.0 may train locally for this site, which only its controller knows.
     needs_steps = offer.has_gradient_steps and not started
-    reasons = rules.conflicts(policy, offer.terms, parameters, offer.rule_values, gradient_steps=needs_steps)
-    reasons += rules.beyond_floors(limits, offer.terms, parameters, gradient_steps=offer.has_gradient_steps)
+    reasons = rules.conflicts(policy, offer.terms, site.own_parameters, offer.rule_values, gradient_steps=needs_steps)
+    reasons += rules.beyond_floors(site, offer.terms, gradient_steps=offer.has_gradient_steps)
     if not started:
         try:
             reasons.extend(rules.beyond_record(policy, offer.terms, record))
@@ -102,9 +102,8 @@ def policy_conflicts(
     return reasons
 
 
-def _is_earlier_study(folder: SiteFolder, offer: Offer, own_parameters: Mapping[str, str]) -> bool:
-    state_dir = folder.workplace(folder.key_for(offer.study_id)) / "state"
-    return EarlierStudies.read(state_dir).include([offer.terms.federation_uid], offer.terms.parameters, own_parameters)
+def _earlier_studies(folder: SiteFolder, offer: Offer) -> EarlierStudies:
+    return EarlierStudies.read(folder.workplace(folder.key_for(offer.study_id)) / "state")
 
 
 def doubts_about_rule(policy: PolicySpec, terms: StudyTerms, first_values: Sequence[str]) -> Iterator[str]:

@@ -10,6 +10,7 @@ import torch
 from safetensors.numpy import load
 from torch import nn
 
+from metisfl.sites.settings import SiteSettings
 from metisfl_learner import TaskCancelled
 from metisfl_learner.adapters.torch import PretrainedLearner, TorchLearner
 from metisfl_learner.exits import FatalError
@@ -61,7 +62,7 @@ def site(base):
 
 
 def external():
-    return Gate(is_external=True, allows_plain_updates=True)
+    return Gate(SiteSettings(is_external=True, allows_plain_updates=True))
 
 
 async def run(folder, gate, **spec):

@@ -13,13 +13,13 @@ from safetensors.numpy import load, save_file
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.ledger import FILE, read_ledger
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl.wire.model_files import is_beside_named_models
 from metisfl.wire.values import encode_values
 from metisfl_cli.ledger_text import ledger_lines
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger, fields_of
-from metisfl_learner.privacy.rules import PolicyRules
 from tests.integration.controller import instructing
 from tests.integration.controller.instructing import Stepper, WithFrozen
 from tests.support.in_process import controller, federation, learn
@@ -156,7 +156,7 @@ async def test_a_faulty_rule_ends_the_federation(tmp_path, rule, message):
     ],
 )
 async def test_a_policy_refuses_values_that_it_does_not_list(tmp_path, policy, refused):
-    gate = Gate(PolicyRules(PolicySpec.model_validate(policy)), Ledger(tmp_path))
+    gate = Gate(SiteSettings(PolicySpec.model_validate(policy)), Ledger(tmp_path))
     async with controller(tmp_path, with_rule("Parity", learners=1)) as addresses:
         with pytest.raises(FatalError, match=f"spec.{refused}"):
             await train(addresses, tmp_path, sites=1, gate=gate)
@@ -167,7 +167,7 @@ async def test_a_policy_refuses_values_that_it_does_not_list(tmp_path, policy, r
 async def test_the_ledger_has_the_values_in_both_directions(tmp_path):
     policy = PolicySpec(received_values=["s*", "round"], sent_values=["start"])
     async with controller(tmp_path, with_rule("Parity", learners=1, rounds=2)) as addresses:
-        await train(addresses, tmp_path, sites=1, gate=Gate(PolicyRules(policy), Ledger(tmp_path)))
+        await train(addresses, tmp_path, sites=1, gate=Gate(SiteSettings(policy), Ledger(tmp_path)))
 
     entries = list(read_ledger(tmp_path / FILE))
     sent = [(entry.get("model"), entry["values"]) for entry in entries if "values" in entry]

@@ -12,9 +12,9 @@ from metisfl.api import FederationDocument
 from metisfl.display.rows import rows_status
 from metisfl.sites.ledger import read_ledger
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
-from metisfl_learner.privacy.rules import PolicyRules
 from tests.support.controller_rest import get
 from tests.support.in_process import controller, federation, learn
 from tests.support.row_learners import TABLE, TableLearner
@@ -50,7 +50,7 @@ async def test_the_status_has_the_usable_rows_of_each_learner_also_after_a_resta
 
     policy = PolicySpec.model_validate({"expressions": True})
     (tmp_path / "ledger").mkdir()
-    gates = {"own": Gate(ledger=Ledger(tmp_path / "ledger")), "strict": Gate(PolicyRules(policy, {"data": ""}))}
+    gates = {"own": Gate(ledger=Ledger(tmp_path / "ledger")), "strict": Gate(SiteSettings(policy, {"data": ""}))}
     members = [("shared", 0), ("shared", 1), ("own", 0), ("strict", 0), ("judge", 0)]
     async with controller(tmp_path, document) as addresses:
         await asyncio.gather(

@@ -12,7 +12,6 @@ from metisfl_cli.ledger_text import ledger_lines
 from metisfl_controller.conductor.summation import swarm as summation
 from metisfl_controller.rounds.policies.weighting import WEIGHTINGS
 from metisfl_learner import TrainingResult
-from metisfl_learner.privacy.rules import PolicyRules
 from metisfl_learner.privacy.swarm import Swarm
 from tests.support.encrypted import (
     SWARM,
@@ -146,9 +145,7 @@ async def test_nobody_trains_again_if_the_controller_restarts_during_a_merge(tmp
 async def test_a_site_whose_policy_forbids_merging_still_trains(tmp_path):
     async with controller(tmp_path, federation(2, 3, **SWARM)) as addresses:
         address = addresses["grpc"]
-        await asyncio.gather(
-            site(address, 0, tmp_path, rules=PolicyRules(PolicySpec(merge=False))), site(address, 1, tmp_path)
-        )
+        await asyncio.gather(site(address, 0, tmp_path, policy=PolicySpec(merge=False)), site(address, 1, tmp_path))
         status, rounds = await finished(addresses)
     assert [each["merger"] for each in rounds] == ["site-1"] * 3
     assert "refused by the site's policy, spec.merge" in status["warnings"][0]["message"]

@@ -7,9 +7,9 @@ from typing import Any
 import numpy as np
 
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.privacy.gate import Gate
-from metisfl_learner.privacy.rules import PolicyRules
 from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.kernels import compile_once
@@ -68,7 +68,7 @@ async def test_a_baseline_counts_at_its_own_best_round_and_a_silent_site_sees_it
 ) -> None:
     caplog.set_level("INFO")
     (tmp_path / "1").mkdir()
-    silent = Gate(PolicyRules(PolicySpec(metrics=[], plain_updates=True)), state_dir=tmp_path / "1", is_external=True)
+    silent = Gate(SiteSettings(PolicySpec(metrics=[], plain_updates=True), is_external=True), state_dir=tmp_path / "1")
     async with controller(tmp_path, federation(2, ROUNDS, evaluation={"localBaseline": True})) as addresses:
         gates = enumerate([None, silent])
         await asyncio.gather(

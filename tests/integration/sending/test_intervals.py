@@ -9,6 +9,7 @@ from safetensors.numpy import save_file
 from scipy.special import expit
 from sklearn import metrics as oracle
 
+from metisfl.sites.settings import SiteSettings
 from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.pooling import PooledMetrics
@@ -77,7 +78,7 @@ def own(folder):
 
 
 def without_policy(folder):
-    return Gate(ledger=Ledger(folder), state_dir=folder, is_external=True)
+    return Gate(SiteSettings(is_external=True), Ledger(folder), state_dir=folder)
 
 
 def with_policy(**fields):

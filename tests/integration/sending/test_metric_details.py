@@ -8,13 +8,13 @@ import pytest
 from sklearn import metrics as oracle
 
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl_controller.conductor.ending import Ending
 from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_learner import Evaluation, TrainingResult
 from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
-from metisfl_learner.privacy.rules import PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
@@ -74,14 +74,14 @@ async def status_of(addresses):
         return (await client.get(f"http://{addresses['http']}/v1/federation")).json()
 
 
-def join(addresses, folder, site, options, learner=Classifier, **keywords):
+def join(addresses, folder, site, options, learner=Classifier, safeguards=None, **keywords):
     state = folder / str(site)
     return learn(
         addresses["grpc"],
         site,
         learner,
         folder,
-        gate=Gate(ledger=Ledger(state), state_dir=state, **options),
+        gate=Gate(SiteSettings(**options), Ledger(state), safeguards=safeguards, state_dir=state),
         **keywords,
     )
 
@@ -191,8 +191,9 @@ async def test_a_continued_run_has_a_total_only_with_the_same_sites(tmp_path):
     async def continued(sites, rounds):
         document = study(sites, rounds, evaluation={})
         async with controller(tmp_path, document, METISFL_CONTINUE_BEFORE=str(time.time())) as addresses:
-            gates = (SITE | {"safeguards": Safeguards(key)} for key in keys[:sites])
-            await asyncio.gather(*(join(addresses, tmp_path, site, each) for site, each in enumerate(gates)))
+            await asyncio.gather(
+                *(join(addresses, tmp_path, site, SITE, safeguards=Safeguards(keys[site])) for site in range(sites))
+            )
             return await status_of(addresses)
 
     for rounds in (1, 2):
@@ -204,7 +205,7 @@ async def test_a_continued_run_has_a_total_only_with_the_same_sites(tmp_path):
 
 async def test_a_total_has_no_metric_that_a_policy_withholds(tmp_path):
     policy = PolicySpec(metrics=["loss", "auc"], masked_metrics=["confusion_matrix", "recall"])
-    status = await run(tmp_path, [SITE, SITE, SITE | {"rules": PolicyRules(policy)}], rounds=1)
+    status = await run(tmp_path, [SITE, SITE, SITE | {"policy": policy}], rounds=1)
 
     assert [entry["names"] for entry in entries(tmp_path / "2", "total")] == [["auc"]]
     assert values(status["result"])["auc"] == pytest.approx(pooled(1, 0, 1, 2)["auc"], abs=2e-3)

@@ -18,6 +18,7 @@ from metisfl.archive import unpack
 from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl.spec import parse_federation
 from metisfl.spec.studies import ENTRYPOINT
 from metisfl_analyses.runner import AnalysisRunner
@@ -27,7 +28,7 @@ from metisfl_controller.conductor.tables.sums.streams import SumStreams
 from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.masking import Masks
-from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.process.run import run_learner
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.user_code.worker import Worker
@@ -589,7 +590,7 @@ async def test_a_policy_binds_the_parameters_of_a_custom_analysis(tmp_path):
 
 def gate_with(**fields):
     # The site's own parameter of the same name does not reach the analysis.
-    return Gate(PolicyRules(PolicySpec.model_validate(fields), {"oldest": "120"}))
+    return Gate(SiteSettings(PolicySpec.model_validate(fields), {"oldest": "120"}))
 
 
 @pytest.mark.slow

@@ -8,6 +8,7 @@ import pytest
 from sklearn.metrics import roc_auc_score
 
 from metisfl.sites.ledger import read_ledger
+from metisfl.sites.settings import SiteSettings
 from metisfl.text import site_names
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_cli.ledger_text import ledger_lines
@@ -158,7 +159,7 @@ async def test_a_site_that_withholds_the_pooled_metrics_refuses_performance(tmp_
     (folder := tmp_path / "other").mkdir()
     async with federation_of(folder, 1, spec) as (start, _):
         with pytest.raises(FatalError, match="--no-sums"):
-            await start(0, ROWS, gate=Gate(share_sums=False))
+            await start(0, ROWS, gate=Gate(SiteSettings(share_sums=False)))
 
 
 async def test_a_site_refuses_a_type_for_which_it_has_no_rules(tmp_path, monkeypatch):

@@ -5,11 +5,13 @@ from types import SimpleNamespace
 import pytest
 
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl.spec import studies
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.analyses import check_analyses
+from metisfl_learner.privacy.site_rules import resolve
 
 COLUMNS = [{"name": "age"}, {"name": "died"}, {"name": "days", "max": "999"}, {"name": "stay", "max": "999"}]
 CURVES = {"type": "KaplanMeier", "time": "days", "event": "died"}
@@ -23,7 +25,7 @@ def study(*entries, min_count=11):
 def join(analyses, table, policy=None):
     text = studies.analyses_json(analyses)
     terms = SimpleNamespace(analyses=text, table_spec=table, differential_privacy=None, encryption=None)
-    check_analyses(terms, policy, is_external=False)
+    check_analyses(terms, resolve(SiteSettings(policy)))
 
 
 @pytest.mark.parametrize("other", [{"times": ["366"]}, {}, {"times": ["365", "730"], "event": "age"}])

@@ -11,12 +11,12 @@ from metisfl.metrics import calibration
 from metisfl.metrics.pooled import sums_of, total_of, values_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics, totals
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.gate import Gate
-from metisfl_learner.privacy.rules import PolicyRules
 from tests.support.clinical import calibration_error, concordant_and_comparable, harrells_c
 from tests.support.constant_learner import Constant
 
@@ -87,7 +87,7 @@ def released(sums, metrics=()):
         sums=[pb.MetricSums(name="calibration", values=sums.ravel())],
         metrics=[{"name": name, "value": mean.value} for name, mean in dict(metrics).items() if not mean.pooled],
     )
-    gate = Gate(PolicyRules(PolicySpec.model_validate({"table": {"minCount": 11}, "metrics": ["calibration"]})))
+    gate = Gate(SiteSettings(PolicySpec.model_validate({"table": {"minCount": 11}, "metrics": ["calibration"]})))
     gate.release_evaluation(message, lambda *_, **__: None, protected=False)
     sent = {each.name: sums_of(each.name, each.values) for each in message.sums}
     return EvaluationReport(message.examples, {each.name: each.value for each in message.metrics}, sums=sent)
@@ -194,7 +194,7 @@ def test_the_gate_applies_the_min_count_of_the_policy(rows, sent):
         "c_index": pooled("c_index", "add_survival", SURVIVAL[:rows], X[:rows, 0]),
     }
     message = pb.Evaluation(examples=rows, sums=[pb.MetricSums(name=n, values=v.ravel()) for n, v in sums.items()])
-    gate, warnings = Gate(PolicyRules(PolicySpec.model_validate({"table": {"minCount": 12}}))), []
+    gate, warnings = Gate(SiteSettings(PolicySpec.model_validate({"table": {"minCount": 12}}))), []
     gate.release_evaluation(message, lambda reason, *_, **__: warnings.append(reason), protected=False)
     assert [each.name for each in message.sums] == sent
     assert warnings == (["CalibrationMerged"] if sent else ["MetricsWithheld"] * 2)

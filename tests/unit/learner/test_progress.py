@@ -2,6 +2,8 @@
 
 from unittest.mock import Mock
 
+from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl_learner.learner import Progress
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.script.progress import Pass
@@ -24,7 +26,7 @@ def test_the_training_after_a_local_baseline_is_the_second_half():
 
 
 def test_a_policy_or_noise_hides_fractions():
-    assert Gate(rules=Mock()).hides_fractions
+    assert Gate(SiteSettings(PolicySpec())).hides_fractions
     gate = Gate()
     for has_noise in (False, True):
         gate._terms = Mock(learners_add_noise=has_noise)

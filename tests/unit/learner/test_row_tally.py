@@ -11,12 +11,12 @@ from metisfl import logs
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl_learner import partitioning
 from metisfl_learner.context.row_tally import DataSize
 from metisfl_learner.images import class_folders
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.gate import Gate
-from metisfl_learner.privacy.rules import PolicyRules
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tasks.execution import context_of, prepare
 from metisfl_learner.terms import Terms
@@ -116,4 +116,4 @@ def test_with_differential_privacy_only_the_number_of_partitions_is_sent(tmp_pat
 
 
 def test_under_a_policy_only_the_number_of_partitions_is_sent():
-    assert Gate(PolicyRules(PolicySpec())).release_size(DataSize(90, 3, 20)) == DataSize(None, 3)
+    assert Gate(SiteSettings(PolicySpec())).release_size(DataSize(90, 3, 20)) == DataSize(None, 3)

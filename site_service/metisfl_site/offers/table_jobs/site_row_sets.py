@@ -14,9 +14,11 @@ from metisfl.logs import logger
 from metisfl.sites.policy import PolicyFile, PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_sets import UsedRows
+from metisfl.sites.settings import SiteSettings
 from metisfl.variables import LearnerVariable
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.similar_rows import SimilarRows
+from metisfl_learner.privacy.site_rules import resolve
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.splitting import Share
 from metisfl_learner.terms import Terms
@@ -39,7 +41,8 @@ def findings(policy: str, parameters: Mapping[str, str], records: str) -> tuple[
     record = Record(Path(records), file.spec.dataset)
     warnings: list[str] = []
     used = _used_rows(terms, file.spec, parameters, logged(warnings.append))
-    similar = SimilarRows(terms, file.spec, record, Ledger(), _log).preview(used) if used else ("", [])
+    rules = resolve(SiteSettings(file.spec, parameters, is_external=True))
+    similar = SimilarRows(terms, rules, record, Ledger(), _log).preview(used) if used else ("", [])
     return *similar, list(dict.fromkeys(warnings))
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from metisfl.display.caveats import text_caveats
 from metisfl.metrics.private import METRICS
 from metisfl.schemes import Scheme
-from metisfl.sites.floors import SiteLimits
+from metisfl.sites.floors import FLOORS
 from metisfl.sites.messages import Message
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.analyses import TYPES, Family
@@ -250,7 +250,7 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
         if sends_details:
             yield from _validation_sums(terms, dataset, "not masked")
     yield row("", _NOT_MASKED)
-    if least := SiteLimits(dataset.policy, has_floors=True).min_examples:
+    if least := dataset.policy.min_examples or FLOORS.omitted_by(dataset.policy).min_examples:
         yield row("", f"none if the site holds out fewer than {least} examples")
     if dataset.policy.secure_aggregation is not None:
         yield row("warning", "the policy requires masks, which do not cover metrics; `metrics: []` withholds them")

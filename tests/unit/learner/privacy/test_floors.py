@@ -8,16 +8,18 @@ from metisfl import logs
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.earlier_studies import EarlierStudies
-from metisfl.sites.floors import SiteLimits
 from metisfl.sites.ledger import open_ledger
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl.wire.sums import Summands
 from metisfl_driver.bundle import OF_SITE_AGGREGATOR, BundleSpec, make_bundle
+from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy import floors
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger, SiteChoices
-from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.privacy.site_rules import resolve
 from metisfl_learner.terms import Terms
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
 from metisfl_site.environment import is_of_own_aggregator
@@ -45,8 +47,8 @@ def join(tmp_path):
     """Returns the gate of an external site that has accepted a federation's terms."""
 
     def join(study, policy=None, **site):
-        rules = None if policy is None else PolicyRules(PolicySpec.model_validate(policy))
-        gate = Gate(rules, budgets=Budgets(tmp_path), **{"is_external": True, **site})
+        spec = None if policy is None else PolicySpec.model_validate(policy)
+        gate = Gate(SiteSettings(spec, **{"is_external": True, **site}), budgets=Budgets(tmp_path))
         gate.accept(Terms.of(response(**study)), LOG)
         return gate
 
@@ -141,27 +143,27 @@ def test_a_masked_update_of_few_examples_leaves_without_its_loss(join, examples,
 def test_an_encrypted_update_needs_no_consent_but_enough_examples(join):
     terms = Terms.of(response())
     encrypted = Terms(**vars(terms) | {"encryption": pb.Encryption(scheme="Swarm")})
-    limits = join(MASKS).limits
+    limits = join(MASKS).rules
     assert not floors.needs_consent(limits, encrypted)
     floors.check_examples(limits, encrypted, 11)
     with pytest.raises(PolicyError, match="minExamples"):
         floors.check_examples(limits, encrypted, 10)
-    floors.check_examples(join(MASKS, **CONSENT).limits, encrypted, 1)
+    floors.check_examples(join(MASKS, **CONSENT).rules, encrypted, 1)
 
 
 def test_only_the_column_statistics_of_a_swarm_need_consent():
-    site = SiteLimits(has_floors=True)
+    site = resolve(SiteSettings(is_external=True))
 
     def encrypted(scheme, **study):
         return Terms.of(response(encryption=pb.Encryption(scheme=scheme), **study))
 
     def join(limits, terms):
-        for check in floors.checks(limits, terms, {}):
+        for check in floors.checks(limits, terms):
             check()
 
     with pytest.raises(PolicyError, match=r"plainUpdates: .* column statistics"):
         join(site, encrypted("Swarm", **table()))
-    join(SiteLimits(has_floors=True, **CONSENT), encrypted("Swarm", **table()))
+    join(resolve(SiteSettings(is_external=True, **CONSENT)), encrypted("Swarm", **table()))
     join(site, encrypted("Swarm", **table(statistics="Disabled", scaling="None")))
     join(site, encrypted("Ckks", **table()))
     floors.check_statistics(site, encrypted("Ckks", **table()), 100)
@@ -190,11 +192,37 @@ async def test_only_a_study_that_an_earlier_release_has_joined_has_no_floors(joi
         response(federation_uid="two")
     )
     earlier = {"earlier_studies": EarlierStudies.read(tmp_path)}
-    assert not join(NAMED | table(minCount=1), **earlier).limits.has_floors
+    assert not join(NAMED | table(minCount=1), **earlier).rules.has_floors
     join({"federation_uid": "restored", "earlier_uids": ["one"]}, **earlier)
     for study in ({"federation_uid": "two"}, {"parameters": {"data": "/etc/shadow"}}):
         with pytest.raises(PolicyError):
             join(study, **earlier)
+
+
+def test_terms_that_are_refused_lift_no_floor(join):
+    gate = join(MASKS, earlier_studies=EarlierStudies({"earlier": None}))
+    with pytest.raises(FatalError, match="To accept the weaker protection"):
+        gate.accept(Terms.of(response(federation_uid="earlier")), LOG)
+
+    evaluation = pb.Evaluation(examples=10, metrics=loss())
+    gate.release_evaluation(evaluation, ignore, protected=True)
+    assert not evaluation.metrics
+
+
+@pytest.mark.parametrize(
+    ("site", "table_policy", "least"),
+    [
+        ({}, None, 0),
+        ({"is_external": True}, None, 11),
+        ({"is_group_member": True}, None, 11),
+        ({"is_group_member": True}, {}, 11),
+        ({"is_group_member": True}, {"minCount": 5}, 5),
+        ({"is_external": True}, {"otherValues": True}, 0),
+    ],
+)
+def test_the_learners_that_see_a_sites_rows_pool_its_rare_values(site, table_policy, least):
+    policy = None if table_policy is None else PolicySpec.model_validate({"table": table_policy})
+    assert resolve(SiteSettings(policy, **site)).pools_below == least
 
 
 @pytest.mark.parametrize(

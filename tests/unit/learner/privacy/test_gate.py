@@ -13,6 +13,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.shared_noise import SharedStep
 from metisfl.sites.ledger import FILE, read_ledger
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl.wire.layout import Layout
 from metisfl_cli.ledger_text import ledger_lines
 from metisfl_learner import Evaluation, Learner, TrainingResult, TrainingTask
@@ -21,6 +22,7 @@ from metisfl_learner.exits import FatalError, shareable_text
 from metisfl_learner.privacy.analyses import check_analyses
 from metisfl_learner.privacy.ledger import Ledger, SiteChoices
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.privacy.site_rules import resolve
 from metisfl_learner.tasks import private_results
 from metisfl_learner.tasks.failures import MAX_FAILURES, failure_of
 from metisfl_learner.user_code.checks import LearnerError, RaisedError
@@ -236,4 +238,4 @@ def test_analyses_are_refused_in_a_federation_with_noise():
         differential_privacy=pb.DifferentialPrivacy(epsilon=8, delta=1e-5, clip_norm=1),
     )
     with pytest.raises(FatalError, match="has noise or encryption, and asks for analyses without them"):
-        check_analyses(offered, None, is_external=True)
+        check_analyses(offered, resolve(SiteSettings(is_external=True)))

@@ -16,6 +16,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import FILE, BudgetFile, total
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
+from metisfl.sites.settings import SiteSettings
 from metisfl.tables.private_statistics import PrivateDeviations, PrivateMeans, TrainingPlan
 from metisfl.tables.questions import Moments, Presence
 from metisfl.wire.sums import SumError, Summands
@@ -52,8 +53,8 @@ def study(uid="first", evaluations=2, epsilon=3, table=TABLE, persons=False, **f
 
 def started(folder, offered=None, site=None, **policy):
     """The gate of a new process."""
-    rules = PolicyRules(PolicySpec.model_validate(policy)) if policy else None
-    gate = Gate(rules, budgets=Budgets(folder, site), safeguards=Safeguards(state_dir=folder))
+    settings = SiteSettings(PolicySpec.model_validate(policy) if policy else None)
+    gate = Gate(settings, budgets=Budgets(folder, site), safeguards=Safeguards(state_dir=folder))
     gate.accept(offered or study(), LOG)
     return gate
 

@@ -16,6 +16,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import FILE, BudgetFile
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Link, Record, limits_of
+from metisfl.sites.settings import SiteSettings
 from metisfl.spec import parse_federation
 from metisfl.wire.capabilities import announced, refusal
 from metisfl_learner import Capability, TrainingResult
@@ -66,7 +67,7 @@ def site(folder, create, terms=None, rounds=1, **policy):
     """The steps of a training, and the first model."""
     terms = terms or person_terms(TABLE)
     context = local_context(terms, {})
-    gate = Gate(PolicyRules(PolicySpec.model_validate(policy)), budgets=Budgets(folder))
+    gate = Gate(SiteSettings(PolicySpec.model_validate(policy)), budgets=Budgets(folder))
     gate.accept(terms, context.logger)
     prepared = admit(prepare("test:Class", create, context), gate)
     training = pb.Training(epochs=2, batch_size=20, learning_rate=0.1)

@@ -6,11 +6,12 @@ import pytest
 
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
+from metisfl.sites.settings import SiteSettings
 from metisfl.spec.table import TableSpec
 from metisfl.tables.questions import Grid, Histograms, Moments, Presence, Ranges
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.privacy.rules import PolicyError
 
 TABLE = TableSpec.model_validate({"columns": [{"name": "n"}, {"name": "g", "names": [f"g{n}" for n in range(600)]}]})
 
@@ -23,7 +24,9 @@ TERMS = new_terms()
 
 
 def gate_of(folder, **policy):
-    return Gate(PolicyRules(PolicySpec.model_validate(policy)), record=SiteRecord(Record(folder, "patients"), "source"))
+    return Gate(
+        SiteSettings(PolicySpec.model_validate(policy)), record=SiteRecord(Record(folder, "patients"), "source")
+    )
 
 
 def histograms(centre, column="n"):

@@ -18,6 +18,7 @@ from metisfl.sites.budget_file import total
 from metisfl.sites.messages import Message
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
+from metisfl.sites.settings import SiteSettings
 from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.wire.layout import Layout
 from metisfl_cli.ledger_text import ledger_lines
@@ -29,7 +30,7 @@ from metisfl_learner.learner import TrainingResult
 from metisfl_learner.privacy.budgets import Budgets, ChargedSteps, SiteBudget
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.session.task_tracker import Continue, Start, TaskTracker
 from metisfl_learner.updates.share import NoisyGradients
@@ -211,7 +212,7 @@ def test_later_terms_cannot_rely_more_on_others(before, now, tmp_path):
 )
 def test_a_site_with_a_budget_decides_whether_it_shares(allowed, colluders, keys, problem, tmp_path):
     policy = PolicySpec.model_validate({"differentialPrivacy": {"maxEpsilon": "3", "sharedNoise": allowed}})
-    gate = Gate(PolicyRules(policy), None, Budgets(tmp_path), Safeguards(identities(keys)[0] if keys else None))
+    gate = Gate(SiteSettings(policy), None, Budgets(tmp_path), Safeguards(identities(keys)[0] if keys else None))
     terms = shared_terms(5, colluders=colluders, epsilon=1)
     if problem is None:
         gate.accept(terms, LOG)

@@ -18,6 +18,7 @@ from metisfl.sites.ledger import FILE, read_ledger
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_sets import RowSetComparison, Snapshot, UsedRows
+from metisfl.sites.settings import SiteSettings
 from metisfl.spec.studies import read_analyses
 from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census
@@ -26,7 +27,7 @@ from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.group_rows import GroupRows
 from metisfl_learner.terms import Terms
@@ -94,7 +95,7 @@ class Site:
         terms, self.state = Terms.of(response), self.folder / f"state-{self.studies}"
         spec = PolicySpec.model_validate({"analyses": [SAYS, SILENT, "Table", "Glm"], **policy})
         record = SiteRecord(self.record, self.record.attach(self.state, {}))
-        gate = Gate(PolicyRules.of_member(spec) if group else PolicyRules(spec), Ledger(self.state), record=record)
+        gate = Gate(SiteSettings(spec, is_group_member=bool(group)), Ledger(self.state), record=record)
         gate.accept(terms, self.log)
         rows = TableAccess(terms.table, analyses=terms.analyses, group=group).analysed_rows(
             str(self.folder / "data.csv"), FileOptions().overridden_by(options or {}), self.log, Mock()

@@ -13,6 +13,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
+from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import SpecError
 from metisfl.spec.studies import analyses_json
@@ -23,7 +24,7 @@ from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census
 from metisfl_driver.local.inputs import mock
 from metisfl_learner.privacy.gate import Gate
-from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.tables import read_inputs
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
@@ -242,7 +243,7 @@ def terms_of(spec):
 def test_a_policy_allows_parts_exactly_if_it_allows_their_column():
     def accept(*allowed):
         policy = PolicySpec.model_validate({"table": {"columns": list(allowed)}})
-        Gate(PolicyRules(policy)).accept(terms_of(SPEC), Mock())
+        Gate(SiteSettings(policy)).accept(terms_of(SPEC), Mock())
 
     accept("seen")
     with pytest.raises(PolicyError, match="may not read the column 'seen'"):
@@ -254,7 +255,7 @@ def analyse(folder, dates, analysis):
     pd.DataFrame({"seen": dates, "age": 20 + np.arange(len(dates)) % 61}).to_csv(folder / "site.csv", index=False)
     spec = federation([DATE, "age"], analyses=[{"name": "it", "type": "Table", **analysis}]).spec
     policy = PolicySpec.model_validate({"analyses": ["Table"], "expressions": True})
-    gate = Gate(PolicyRules(policy), row_record=Record(folder / "records", "patients"))
+    gate = Gate(SiteSettings(policy), row_record=Record(folder / "records", "patients"))
     gate.accept(terms := terms_of(spec), Mock())
     site = site_of(spec, folder / "site.csv")
     sums = gate.begin_sums(terms, site.rows, Mock(), Mock(), site.used_rows)

@@ -17,6 +17,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
+from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import parse_federation
 from metisfl.spec.studies import analyses_json
@@ -29,7 +30,7 @@ from metisfl_analyses.sums import Census, CensusOf, Step
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.approval import Approval
 from metisfl_learner.privacy.gate import Gate
-from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.tables import read_inputs
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
@@ -236,7 +237,7 @@ def test_rounding_does_not_take_a_value_beyond_its_bound():
 def take_part(file, policy=None, person=None, questions=2, min_count=11, **fields):
     spec = federation(table=UNSCALED | {"person": person, "minCount": min_count}, **fields).spec
     allowed = PolicySpec.model_validate({"analyses": ["Table"], "expressions": True, **(policy or {})})
-    gate = Gate(PolicyRules(allowed), row_record=Record(file.parent / "records", "patients"))
+    gate = Gate(SiteSettings(allowed), row_record=Record(file.parent / "records", "patients"))
     gate.accept(terms := terms_of(spec), Mock())
     if spec.analyses is None:
         tables = TableAccess(terms.table)

@@ -10,8 +10,8 @@ import pytest
 
 from metisfl.federation.fixed_fields import check_resumed, fixed_values, with_stored_defaults
 from metisfl.federation.terms import table_of
-from metisfl.sites.floors import SiteLimits
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import FederationFile
 from metisfl.spec.constraints import immutable_changes
@@ -21,6 +21,7 @@ from metisfl.tables.statistics import statistics_of_rows
 from metisfl.wire.layout import Layout
 from metisfl_learner import Learner
 from metisfl_learner.privacy import floors
+from metisfl_learner.privacy.site_rules import resolve
 from metisfl_learner.user_code.checks import LearnerError, describe
 from metisfl_operator.names import CONFIG_FILE
 from metisfl_operator.resources.configmap import accepted_federation
@@ -127,8 +128,8 @@ def refusals(table, policy=None, evaluator=False, **spec):
     """Return the fields of this module for which a site refuses, as `check --sites` and its steward foresee."""
     parsed = federation(table, **spec)
     offered = StudyTerms.of(parsed, "uid", parsed.spec.learner_groups[0]).model_copy(update={"evaluator": evaluator})
-    limits = SiteLimits(None if policy is None else PolicySpec.model_validate({"table": policy}), has_floors=True)
-    found = [reason.partition(":")[0] for reason in beyond_floors(limits, offered, {}, gradient_steps=False)]
+    site = SiteSettings(None if policy is None else PolicySpec.model_validate({"table": policy}), is_external=True)
+    found = [reason.partition(":")[0] for reason in beyond_floors(site, offered, gradient_steps=False)]
     return [field for field in ("minTexts", "fineTuning", "otherValues") if f"table.{field}" in found]
 
 
@@ -161,14 +162,14 @@ def test_what_an_external_site_refuses_until_its_steward_allows_it(policy, table
 def test_a_site_without_fine_tuning_accepts_an_encoder_whose_head_learns_in_gradient_steps():
     parsed = federation(without_counts(encoding="Raw"))
     offered = StudyTerms.of(parsed, "uid", parsed.spec.learner_groups[0])
-    assert "fineTuning" not in str(beyond_floors(SiteLimits(has_floors=True), offered, {}, gradient_steps=True))
+    assert "fineTuning" not in str(beyond_floors(SiteSettings(is_external=True), offered, gradient_steps=True))
 
 
 def test_the_learners_of_a_study_refuse_nothing():
     for table in (declared(minTexts=1), without_counts(encoding="Raw"), TABLE | {"target": "ward"}):
         parsed = federation(table)
         terms = learner_terms(StudyTerms.of(parsed, "uid", parsed.spec.learner_groups[0]))
-        for check in floors.checks(SiteLimits(), terms, {}):
+        for check in floors.checks(resolve(SiteSettings()), terms):
             check()
 
 

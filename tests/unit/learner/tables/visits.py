@@ -8,12 +8,12 @@ import pandas as pd
 from metisfl import logs
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
+from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import parse_federation
 from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyRules
 from metisfl_learner.tables.access import TableAccess
 from tests.unit.learner.privacy.policy_terms import LOG, terms
 
@@ -54,7 +54,7 @@ class Site:
     def join(self, table, policy=ALLOWED, source=None, **fields):
         """Accept a study and its rows as a learner does."""
         record = SiteRecord(self.record, self.record.attach(self.folder, {}))
-        gate = Gate(PolicyRules(PolicySpec.model_validate(policy)), record=record)
+        gate = Gate(SiteSettings(PolicySpec.model_validate(policy)), record=record)
         gate.accept(terms(federation="f", table=json.dumps(table, separators=(",", ":")), **fields), LOG)
         context = context_of(table)
         context.table(visits() if source is None else source)

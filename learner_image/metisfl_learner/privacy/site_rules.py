@@ -1,0 +1,162 @@
+"""Resolves a site's policy, floors and options into the rules that hold for a study, without I/O.
+
+This module alone decides which of the three applies. The policy comes first. Where it is silent, an external site has
+the floors, and needs an option to consent. A study's own learners have no floors, and need no consent.
+"""
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.floors import FLOORS, MIN_COUNT, NO_FLOORS, Floors, is_strong
+from metisfl.sites.settings import SiteSettings
+from metisfl_learner.privacy.no_policy import NoPolicy
+from metisfl_learner.privacy.rules import PolicyRules
+from metisfl_learner.terms import Terms
+
+if TYPE_CHECKING:
+    from metisfl.sites.policy import PolicySpec
+
+
+@dataclass(frozen=True, kw_only=True)
+class SiteRules:
+    """What a learner may send, and what it must refuse. Every learner has such rules, and `resolve` creates them."""
+
+    policy: PolicyRules
+    """The checks of what the policy states. Without a policy file, they refuse nothing. Masks lift none of them."""
+
+    has_floors: bool
+    floors: Floors
+    """The floors of the limits that the policy omits, which `floors.py` checks. Masks or noise lift some of them."""
+
+    plain_updates: bool
+    """Whether updates and the sums of analyses may leave without masks, encryption or the learner's own noise."""
+
+    metric_details: bool
+    """Whether the counts behind pooled metrics may leave without masks."""
+
+    intervals: bool
+    """Whether the sums behind the intervals of a result may leave."""
+
+    fine_tuning: bool
+    """Whether a training may change more than the linear head of a text encoder."""
+
+    imports_analyses: bool
+    """Whether a federation may name the code of a custom analysis. A policy must also list it."""
+
+    reports_units: bool
+    """Whether the controller may hear in which columns the site's values lie far from the others'."""
+
+    share_metrics: bool
+    share_sums: bool
+    """See `SiteSettings`."""
+
+    hides_sizes: bool
+    """Whether the learner keeps the numbers of its unused rows and of its batches to itself."""
+
+    min_count: int
+    """The site's own `table.minCount`, below which it hides the counts in its metrics."""
+
+    min_row_difference: int
+    """Two sets of rows are similar if they differ by fewer persons than this, or than the study's `table.minCount`."""
+
+    pools_below: int
+    """In a category with `other`, the values of fewer persons than this count as `other`. With 0, none do."""
+
+    checks_other_values: bool
+    """Whether a study is refused if such pooling would falsify it."""
+
+    counts_statistics: bool
+    """Whether the questions for statistics are checked and counted in the data set's record."""
+
+    logs_requests: bool
+    """Whether the log shows the parameters and training settings that a federation chooses, as no policy limits
+    them."""
+
+    @property
+    def min_examples(self) -> int:
+        """The fewest examples behind what leaves without masks or noise."""
+        return self.policy.min_examples or self.floors.min_examples
+
+    def trusts_noise(self, budget: pb.DifferentialPrivacy | None) -> bool:
+        """Return whether the learner's noise protects what it sends. A policy's own budget says how much does."""
+        has_own_budget = self.policy.spec.differential_privacy is not None
+        return budget is not None and (has_own_budget or is_strong(budget))
+
+
+def resolve(site: SiteSettings, terms: Terms | None = None) -> SiteRules:
+    """Return the rules of a site. The `terms` only say whether the study is one of its `earlier_studies`."""
+    defaults = _without_policy(site, has_floors=_has_floors(site, terms))
+    return defaults if site.policy is None else _with_policy(site, site.policy, defaults)
+
+
+def _has_floors(site: SiteSettings, terms: Terms | None) -> bool:
+    """Return whether the learner is an external site's link to the federation, in a study that began with floors."""
+    if not site.is_external or site.is_behind_aggregator:
+        return False
+    if terms is None:
+        return True
+    uids = (terms.federation_uid, *terms.earlier_uids)
+    return not site.earlier_studies.include(uids, terms.parameters, site.own_parameters)
+
+
+def _without_policy(site: SiteSettings, *, has_floors: bool) -> SiteRules:
+    floors = FLOORS if has_floors else NO_FLOORS
+    return SiteRules(
+        policy=PolicyRules(NoPolicy(), site.own_parameters, reserves_table_options=False),
+        has_floors=has_floors,
+        floors=floors,
+        plain_updates=site.allows_plain_updates or not has_floors,
+        metric_details=site.allows_metric_details or not has_floors,
+        intervals=not site.is_external,
+        fine_tuning=not has_floors,
+        imports_analyses=not site.is_external,
+        reports_units=site.share_errors,
+        share_metrics=site.share_metrics,
+        share_sums=site.share_sums,
+        hides_sizes=False,
+        min_count=floors.min_count,
+        min_row_difference=1,
+        # A site's aggregator sees no rows, so the learners that it has started pool their rare values.
+        pools_below=MIN_COUNT if has_floors or site.is_group_member else 0,
+        checks_other_values=has_floors,
+        counts_statistics=False,
+        logs_requests=True,
+    )
+
+
+def _with_policy(site: SiteSettings, whole_policy: PolicySpec, defaults: SiteRules) -> SiteRules:
+    """Return the rules of a site with a policy. `defaults` are those that it would have without one."""
+    if site.is_group_member:
+        policy = whole_policy.for_members()
+        checks = PolicyRules.of_member(whole_policy)
+    else:
+        policy = whole_policy
+        checks = PolicyRules(policy, site.own_parameters)
+    table = policy.table_or_default
+    floors = defaults.floors.omitted_by(policy)
+    return SiteRules(
+        policy=checks,
+        has_floors=defaults.has_floors,
+        floors=floors,
+        plain_updates=_stated_or(policy.plain_updates, defaults.plain_updates),
+        metric_details=_stated_or(policy.metric_details, defaults.metric_details),
+        intervals=bool(policy.intervals),
+        fine_tuning=table.fine_tuning or defaults.fine_tuning,
+        imports_analyses=True,
+        reports_units=bool(table.report_units),
+        share_metrics=site.share_metrics,
+        share_sums=site.share_sums,
+        hides_sizes=True,
+        min_count=table.min_count or floors.min_count,
+        # Without a minimum of the site's own, a study could switch the comparison off with its `table.minCount`.
+        min_row_difference=table.min_count or MIN_COUNT,
+        pools_below=0 if table.other_values else max(1, _stated_or(table.min_count, defaults.pools_below)),
+        checks_other_values=not table.other_values,
+        counts_statistics=True,
+        logs_requests=False,
+    )
+
+
+def _stated_or[Value](stated: Value | None, default: Value) -> Value:
+    return default if stated is None else stated
