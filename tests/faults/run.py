@@ -7,8 +7,8 @@ import asyncio
 import json
 import os
 import signal
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,17 +22,19 @@ SHORT_SECONDS = 0.2
 
 async def play(scenario: Scenario, folder: Path, proxy: Proxy | None = None) -> int:
     """The number of versions that were made and are right. Raises AssertionError when anything is wrong."""
-    return recompute(await record_of(scenario, folder, proxy))
+    async with played(scenario, folder, proxy) as record:
+        return recompute(record)
 
 
-async def record_of(scenario: Scenario, folder: Path, proxy: Proxy | None = None) -> Record:
-    """Runs a scenario with its faults to the end."""
+@asynccontextmanager
+async def played(scenario: Scenario, folder: Path, proxy: Proxy | None = None) -> AsyncIterator[Record]:
+    """Runs a scenario with its faults to the end. A disk of its own stays mounted during the block."""
     async with running(scenario, folder, proxy) as federation:
         for fault in scenario.faults:
             target = federation.group if fault.in_group else federation
             await target.until(await _moment(target, fault), f"the moment of: {fault}")
             await _inflict(target, _aimed(target, fault))
-        return await _finish(federation)
+        yield await _finish(federation)
 
 
 async def _finish(federation: RunningFederation) -> Record:

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from safetensors.numpy import load_file
 
-from tests.faults.run import record_of
+from tests.faults.run import played
 from tests.faults.scenario import Fault, Kind, Moment, Scenario
 from tests.support.held_states import written_rounds
 
@@ -38,8 +38,8 @@ async def final_model(folder: Path, faults: tuple[Fault, ...] = (), **parameters
         parameters=tuple(parameters.items()),
     )
     await asyncio.to_thread(folder.mkdir)
-    record = await record_of(scenario, folder)
-    model = load_file(record.state / "models" / f"v{ROUNDS:06}.safetensors")
+    async with played(scenario, folder) as record:
+        model = load_file(record.state / "models" / f"v{ROUNDS:06}.safetensors")
     return {name: array.tobytes() for name, array in model.items()}
 
 

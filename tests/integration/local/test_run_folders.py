@@ -77,7 +77,7 @@ def test_a_run_is_inspected_interrupted_and_continued(start_real, holds, tmp_pat
 def test_a_failed_run_shows_the_line_that_has_raised(start_real):
     run = start_real("--set", "learner.parameters={fails_in_round: 1}")
     for text in (run.finish()[1], metisfl("describe", run.output)):
-        assert 'line 33: raise ValueError("these points lie on no line")' in text
+        assert 'line 31: raise ValueError("these points lie on no line")' in text
 
 
 @pytest.mark.slow
