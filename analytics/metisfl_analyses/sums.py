@@ -5,7 +5,7 @@ The wide numbers of every answer begin with three of its own:
 1. The sum of all its counts. Counts wrap around at 2³², and this does not, so an overflow is noticed.
 2. The number of the site's rows. Its total must stay the same in all steps.
 3. The number of rows that the analysis uses, which the gate of a site compares with its policy. In the census, it is
-   the site's rows plus 1, without which a controller of release 0.10.0 would not apply `metisfl.disclosure`.
+   the number of all rows.
 """
 
 import math
@@ -158,7 +158,7 @@ class CensusOf:
             # No policy allows these flags without masks, so they only repeat what the counts of excluded rows say.
             sizes = {where: counts[::2].sum() for where, counts in self._by_criteria(excluded).items()} | {None: 0}
             flags += [sizes[one] != sizes[other] for one, other in self._pairs]
-        return _summands(Sizes(rows, rows + 1), (), np.array([*flags, *excluded], np.int64))
+        return _summands(Sizes(rows, rows), (), np.array([*flags, *excluded], np.int64))
 
     def only_presence(self, answer: Summands) -> Summands:
         """Return an answer without its columns' only values and its excluded rows, for a census that few sites may
@@ -170,12 +170,6 @@ class CensusOf:
             position += 1 + _width(column)
         counts[self._flow_at :] = 0
         return _summands(Sizes.of(answer), (), counts)
-
-    @staticmethod
-    def of_group(total: Summands) -> Summands:
-        """Return a group's total with the sizes of a single site, as its aggregator sends them."""
-        rows = Sizes.of(total).rows
-        return _summands(Sizes(rows, rows + 1), (), total.counts)
 
     def as_one_site(self, total: Summands) -> Summands:
         """Convert the total of a group into the answer of its aggregator, in which the whole group counts as one

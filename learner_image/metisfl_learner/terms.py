@@ -187,9 +187,8 @@ class Terms:
 def require_release(response: pb.JoinResponse) -> None:
     """Raise FatalError if the controller that has answered a Join is too old."""
     peer = "the federation's controller"
-    # Release 0.10.0 does not state its version, and is the first one with this capability.
-    is_known = response.software_version or pb.CAPABILITY_TEXTS in response.capabilities
-    refusal = release_refusal(response.software_version, peer) if is_known else too_old(peer)
+    # Controllers state their release since 0.11.0.
+    refusal = release_refusal(response.software_version, peer) if response.software_version else too_old(peer)
     if refusal:
         raise FatalError(ExitCode.REFUSED, refusal)
 

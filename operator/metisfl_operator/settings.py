@@ -18,7 +18,9 @@ PULL_POLICIES = ("Always", "IfNotPresent", "Never")
 TEMPLATE_VERSION = 5
 """The version of the pod templates for a federation that starts now."""
 OLDEST_TEMPLATE_VERSION = 5
-"""The oldest version that this operator can build, which is that of release 0.10.0."""
+"""The oldest version that this operator can build."""
+OLDEST_PODS = "0.10.0"
+"""The first release with that version. A federation's pods keep one release, so they can be older than a peer."""
 _MIN_TOKEN_CHARACTERS = 16
 _OWN_NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 

@@ -27,7 +27,7 @@ _WIDE_WORDS = 20
 FIELDS = {
     "EnrollRequest": "certificateRequest ordinal instance",
     "JoinRequest": "protocolVersion group ordinal framework softwareVersion codecs compressions capabilities "
-    "keyFingerprint codeSha256 wantsModel onlyToLeave readsSourcePartitions",
+    "keyFingerprint codeSha256 wantsModel onlyToLeave",
     "LearnerMessage": "ready heartbeat evaluation failure masking sum warnings delayed hasPersonalTensors",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames "
     "usableRows rowsWithoutTarget partitions fingerprints opened takesGradientSteps declinesFineTuning hasWidened",

@@ -116,7 +116,6 @@ async def learn(
             codecs=supported_codecs(),
             compressions=supported_compressions(),
             capabilities=pb.Capability.values() if capabilities is None else capabilities,
-            reads_source_partitions=True,
         )
         session = Session(client, request, make, worker, HANG_SECONDS, log, gate=gate, share_errors=share_errors)
         await asyncio.wait_for(session.run(), HANG_SECONDS)

@@ -1,7 +1,7 @@
 """Lets each site compare its columns with those of all sites, so that it notices another unit. Pure.
 
 Sites send nothing for this. The moments are those of a model's first query, and sites get them only after the review
-has found that no few rows or sites make them up. A site of release 0.10.0 ignores them.
+has found that no few rows or sites make them up.
 """
 
 import math

@@ -10,7 +10,6 @@ from packaging.version import InvalidVersion, Version
 
 from metisfl import __version__
 from metisfl.extensions.loading import ExtensionError
-from metisfl.federation.terms import TABLE_RELEASE, table_refusal
 from metisfl.schemes import Scheme
 from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
@@ -139,11 +138,7 @@ def verdict(terms: StudyTerms, code: OfferedCode, description: Description, *, g
         result.doubts.append("its description has no columns to compare with spec.table")
     result.refusals += _software_gaps(terms, code, description)
     release = description.spec.release(terms.environment)
-    # The site's service reads the table too, and is upgraded after its environments.
-    has_earlier_reader = any(_is_older(each, TABLE_RELEASE) for each in (release, description.spec.release(None)))
-    if has_earlier_reader and (refusal := table_refusal(terms.table, has=())):
-        result.refusals.append(refusal)
-    elif _is_older(release, __version__):
+    if _is_older(release, __version__):
         result.doubts.append(f"it has release {release} of MetisFL, which is older than {__version__}")
     return result
 

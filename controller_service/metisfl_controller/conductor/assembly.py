@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import BinaryIO
 
-from metisfl.federation.terms import required_capabilities, table_refusal
+from metisfl.federation.terms import required_capabilities
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.custom import CustomAggregationSpec
@@ -284,7 +284,6 @@ class _Assembly:
             log=runtime.log,
             progress=progress,
             needs=required_capabilities(spec),
-            table_refusal=partial(table_refusal, spec.table),
             hides_activity=spec.noise.facts.secret_participants,
             waits_for_work=lambda: self._machine.plan.waits_for_work,
             stop=handover.stop,

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 
-from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import common_terms, join_response
@@ -27,7 +26,6 @@ from metisfl_controller.conductor.learners.reports import evaluation_report
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.masked.messages import RangeExceeded
-from metisfl_controller.rounds.training.masked.training import cannot_widen
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
 from metisfl_controller.transfers.checks import UploadError, check_evaluation
@@ -280,17 +278,11 @@ class LearnerCalls:
                 self._events.put(RangeExceeded(task))
 
     def warn(self, learner: Learner, warnings: Sequence[pb.LearnerWarning]) -> None:
-        """Record a learner's warnings. The federation ends if it has clipped values without a range in the spec."""
+        """Record a learner's warnings."""
         if not warnings:
             return
-        conductor = self._conductor
-        masks = conductor.specs.in_effect().secure_aggregation
-        has_clipped = any(warning.reason == WarningReason.VALUES_CLIPPED for warning in warnings)
-        if has_clipped and not learner.can_widen and masks is not None and masks.clipping_range is None:
-            self._events.put(m.SummationFailed(RunReason.SECURE_AGGREGATION_FAILED, cannot_widen(learner.id)))
-            return
-        conductor.monitoring.monitor.reported(learner.id, warnings)
-        conductor.privacy.warned({warning.reason for warning in warnings})
+        self._conductor.monitoring.monitor.reported(learner.id, warnings)
+        self._conductor.privacy.warned({warning.reason for warning in warnings})
 
     def leave(self, learner: Learner, error: str = "", reason: int = 0, *, forget: bool = False) -> None:
         """End a learner's lease. `error` says why it cannot take part, and `reason` is a LeaveReason. With `forget`, it

@@ -93,8 +93,6 @@ class Learner:
     """Whether its site counts a regression's outcomes in the cells of its terms, and in the deciles of its risks."""
     unmasked_cells: bool = False
     """Whether its site also sends those counts without masks."""
-    can_widen: bool = True
-    """Whether it can mask its update with a wider range, instead of clipping it."""
     wants_model: bool = False
     """Whether it has asked for the published model."""
     model_sent: bool = False

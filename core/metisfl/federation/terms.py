@@ -1,7 +1,6 @@
 """What a Federation requires of its learners, as messages of the wire protocol."""
 
 import hashlib
-from collections.abc import Collection
 
 from metisfl import __version__
 from metisfl.federation.sources import Sources
@@ -14,17 +13,12 @@ from metisfl.spec.noise import noise_of
 from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 from metisfl.spec.server_optimizer import ServerOptimizerType
 from metisfl.spec.studies import analyses_json
-from metisfl.spec.table import TableSpec
 from metisfl.spec.training import TrainingSpec
-from metisfl.text import listed
 from metisfl.wire.capabilities import CONTROL_VARIATES, PRIVATE_TRAINING, PROXIMAL_TERM, SHARED_NOISE, Need, announced
 from metisfl.wire.codecs import Codec
 from metisfl.wire.compression import Compression
 from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import Transport
-
-TABLE_RELEASE = "0.11.0"
-"""The first release that announces LaboratoryValues, and that reads every field which `table_refusal` names."""
 
 
 def common_terms(spec: FederationSpec) -> pb.JoinResponse:
@@ -180,26 +174,6 @@ def is_plain_mean(spec: FederationSpec) -> bool:
         and spec.parent is None
         and not any(group.aggregator for group in spec.learner_groups)
     )
-
-
-def table_refusal(table: TableSpec | None, has: Collection[int]) -> str | None:
-    """Return why a learner that has announced the capabilities `has` cannot read the table; None if it can."""
-    if table is None or pb.CAPABILITY_LABORATORY_VALUES in has:
-        return None
-    is_set = {
-        "missingIndicators": table.missing_indicators is not None,
-        "missingIndicator": any(column.missing_indicator is not None for column in table.columns),
-        "detectionLimits": any(column.detection_limits is not None for column in table.columns),
-        "time.month": table.time is not None and table.time.month is not None,
-        "text.frozenEncoder": table.text is not None and table.text.frozen_encoder is not None,
-        "subgroups": table.subgroups is not None,
-    }
-    if fields := [name for name in is_set if is_set[name]]:
-        return (
-            f"spec.table has {listed(fields)}, which this learner's release cannot read: install "
-            f"metisfl-operator {TABLE_RELEASE} or later there, or create the study without that"
-        )
-    return None
 
 
 def required_capabilities(spec: FederationSpec) -> list[Need]:

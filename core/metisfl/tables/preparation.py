@@ -111,7 +111,7 @@ class Preparation(BaseModel):
         declared = NameList.of(preparation.features, as_text=True)
         if difference := expected.difference(declared):
             raise ValueError(f"spec.table has other inputs than the model: {difference}")
-        # The declaration must announce indicators, because a site with release 0.10.0 would overlook them in `numbers`.
+        # The declaration must announce indicators. Sites of release 0.11.0 check that too.
         announced = {*table.indicator_candidates, *(column.name for column in table.inputs if column.missing_indicator)}
         if names := sorted(trained.indicated - announced):
             raise ValueError(f"the model has an indicator for '{names[0]}'; set table.missingIndicators to true")

@@ -103,7 +103,7 @@ class Presence(_Question):
     kind: Literal["Presence"] = "Presence"
 
     def shape(self, table: TableSpec) -> Shape:
-        # The first value is always 1. A controller of release 0.10.0 asks `ValuePresence` only if all sites send it.
+        # The first value is always 1. Nobody reads it, but the answers of release 0.11.0 have this shape.
         return Shape(1, len(_with_texts(table)))
 
     def answer(self, counted: Counted) -> Summands:

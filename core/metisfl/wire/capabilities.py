@@ -5,11 +5,10 @@ Both sides announce their capabilities in Join. Every accepted release (`release
 - those in `OF_CLASSES`, which depend on the learner's class. The controller refuses a learner that lacks a needed one.
 - ModelCells and UnmaskedCells, which a site's policy may withhold.
 - Attachments, which a client need not use.
-- WiderRanges, which release 0.10.0 lacks. A study only stops for that if an update exceeds the range of its masks.
-- LaboratoryValues, which release 0.10.0 lacks too. The controller refuses a learner without it if the table needs it.
 
-The other numbers in `controller.proto` are announced all the same, because release 0.10.0 requires them. A feature that
-is newer than `OLDEST_PEER` needs a new number there, and a peer that does not announce it is refused where it is used.
+The other numbers in `controller.proto` are announced all the same. Release 0.11.0 reads some of them, and a controller
+that is too old must accept a Join, so that the learner can say which release to install. A feature that is newer than
+`OLDEST_PEER` needs a new number there, and a peer that does not announce it is refused where it is used.
 
 Codecs and compressions are not capabilities, because the controller chooses one for all learners: see `transport`.
 """

@@ -6,7 +6,7 @@ peer could do. A feature that is newer than `OLDEST_PEER` gets a capability: see
 
 from packaging.version import InvalidVersion, Version
 
-OLDEST_PEER = "0.10.0"
+OLDEST_PEER = "0.11.0"
 """The oldest release that can take part in a study. Raising it needs a step in the manual on upgrading."""
 
 

@@ -296,9 +296,7 @@ class Masks(Protection):
 
         if not clipped_count:
             return
-        # A controller of release 0.10.0 does not say whether the spec sets the range, but its default is known.
-        is_range_set = roster.clips or self._terms.clipping_range != RANGES[0]
-        if not is_range_set:
+        if not roster.clips:
             raise RangeExceededError(
                 f"values changed by more than {clipping_range:g}, which is the range of the masks; lower the learning "
                 "rate, or set a larger privacy.secureAggregation.clippingRange"

@@ -309,7 +309,6 @@ def join_request(settings: Settings, framework: str, supports: Collection[Capabi
         codecs=supported_codecs(),
         compressions=supported_compressions(),
         capabilities=announced(supports),
-        reads_source_partitions=True,
     )
 
 

@@ -122,8 +122,6 @@ class LoopSettings:
     evaluator: bool = False
     all_trainable: bool = False
     earlier_layout: bool = False
-    gives_result: bool = False
-    """Scripts of release 0.10.0 only ask for the run's result if this is set."""
     states: str = ""
     """The folder of the script's kept states; empty if it cannot keep any."""
     initial_state: str = ""

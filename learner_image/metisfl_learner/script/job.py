@@ -312,7 +312,6 @@ def _settings(context: LearnerContext, states: KeptStates | None) -> LoopSetting
         evaluator=context.evaluator,
         all_trainable=context.all_trainable,
         earlier_layout=context.earlier_layout,
-        gives_result=True,
     )
     if states is None or states.root is None or context.evaluator:
         return settings

@@ -69,7 +69,9 @@ class ScriptLearner(Learner):
         ScriptLearner._current = self
         atexit.register(self._close)
         self._described = described = self._job.description(Progress())
-        if described["protocol"] != PROTOCOL or "rewinds" not in described:
+        # Scripts state no release. Those before 0.11.0 differ in these two keys.
+        is_too_old = "rewinds" not in described or "can_mix_layouts" in described
+        if described["protocol"] != PROTOCOL or is_too_old:
             raise self._job.refusal("the script imports another release of metisfl; install that of the learner")
         self.train_examples = described["examples"]
         self.test_examples = described["test_examples"]

@@ -11,7 +11,6 @@ from dataclasses import replace
 from pydantic import ValidationError
 
 from metisfl.spec import FederationSpec
-from metisfl.wire.releases import OLDEST_PEER
 from metisfl_operator import names
 from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile import pods
@@ -20,7 +19,7 @@ from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.resources.pod_settings import REQUEST_ANNOTATION, SETTINGS_ANNOTATION, PodSettings, Upgrade
-from metisfl_operator.settings import OLDEST_TEMPLATE_VERSION, Settings
+from metisfl_operator.settings import OLDEST_PODS, OLDEST_TEMPLATE_VERSION, Settings
 
 
 def choose_pod_settings(kube: Kube, situation: Situation, settings: Settings) -> Situation:
@@ -52,14 +51,14 @@ def choose_pod_settings(kube: Kube, situation: Situation, settings: Settings) ->
 
 
 def needed_upgrade(situation: Situation, settings: Settings) -> str | None:
-    """Return the step to take if the federation would keep pods that are older than `OLDEST_PEER`."""
+    """Return the step to take if the federation would keep pods that are older than `OLDEST_PODS`."""
     spec = situation.federation.spec
     kept = situation.pod_settings(settings)
     image = spec.controller.image or kept.controller_image
     if kept.template_version >= OLDEST_TEMPLATE_VERSION and not _runs_old_controller(situation, image):
         return None
 
-    problem = f"the pods are older than release {OLDEST_PEER}, so the operator leaves them as they are"
+    problem = f"the pods are older than release {OLDEST_PODS}, so the operator leaves them as they are"
     if spec.parent is not None:
         return f"{problem}; upgrade the parent {spec.parent.federation}"
     return (
@@ -69,7 +68,7 @@ def needed_upgrade(situation: Situation, settings: Settings) -> str | None:
 
 
 def _runs_old_controller(situation: Situation, image: str) -> bool:
-    """Whether `image` runs a controller older than `OLDEST_PEER`. Only such a controller has no list of caveats.
+    """Whether `image` runs a controller older than `OLDEST_PODS`. Only such a controller has no list of caveats.
 
     The version of the templates does not always tell, because releases can share one, and a spec can name any image.
     """

@@ -78,7 +78,7 @@ class DatasetDescription(_Described):
 class DescriptionSpec(_Described):
     """Packages and modules of a named environment are listed as ENVIRONMENT/NAME, among those of the service's Python.
 
-    They have no field of their own, because coordinators of 0.10.0 refuse a description with an unknown one.
+    They have no field of their own, because coordinators of 0.11.0 look for them there.
     """
 
     written: AwareDatetime

@@ -50,13 +50,13 @@ async def test_joins_that_are_refused(served: Served) -> None:
 async def test_a_learner_before_the_oldest_release_is_told_what_to_install(served: Served) -> None:
     async with served() as table:
         with pytest.raises(grpc.aio.AioRpcError) as error:
-            await table.player("a-0").join(software_version="0.9.0")
+            await table.player("a-0").join(software_version="0.10.0")
         code, details = refusal(error)
         assert code is grpc.StatusCode.FAILED_PRECONDITION
-        assert details.startswith("this learner has release 0.9.0 of metisfl-operator, and needs 0.10.0 or later")
+        assert details.startswith("this learner has release 0.10.0 of metisfl-operator, and needs 0.11.0 or later")
         (learner,) = (await table.status())["learners"]
         assert (learner["id"], learner["message"]) == ("a-0", details)
-        for release in ("0.10.0", "0.11.0.dev1", "1.0", ""):
+        for release in ("0.11.0", "0.12.0.dev1", "1.0", ""):
             await table.player("a-0").join(software_version=release)
 
 

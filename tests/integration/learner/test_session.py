@@ -299,16 +299,16 @@ async def test_refused_update_is_forgotten(controller: Any, attach: Any, outcome
         assert (await controller.next_message()).failure.task_id == "t"
 
 
-@pytest.mark.parametrize("version", ["", "0.9.0"])
+@pytest.mark.parametrize("version", ["", "0.10.0"])
 async def test_a_learner_refuses_a_controller_before_the_oldest_release(controller, attach, version):
     controller.terms = {"software_version": version}
     async with attach(controller.address, AddOne) as session:
-        with pytest.raises(FatalError, match=r"controller has .* and needs 0\.10\.0 or later") as error:
+        with pytest.raises(FatalError, match=r"controller has .* and needs 0\.11\.0 or later") as error:
             await asyncio.wait_for(session, HANG_SECONDS)
     assert error.value.code is ExitCode.REFUSED
     assert controller.readies.empty()
 
-    controller.terms = {"software_version": "", "capabilities": [pb.CAPABILITY_TEXTS]}  # as 0.10.0 answers
+    controller.terms = {"software_version": "0.11.0"}
     async with attach(controller.address, AddOne):
         await controller.next_ready()
 

@@ -29,7 +29,6 @@ compile_once()
 
 EXAMPLES = (10, 20, 30)
 PARAMETERS = 1000
-WITHOUT_WIDER_RANGES = [number for number in pb.Capability.values() if number != pb.CAPABILITY_WIDER_RANGES]
 
 
 def change(site: int, largest: float) -> np.ndarray:
@@ -70,13 +69,11 @@ def sites(largest: Sequence[float]) -> Any:
     return Site
 
 
-async def run(
-    folder: Path, site_class: Any, rounds: int, options: Sequence[dict[str, Any]] = ({}, {}, {}), **spec: Any
-) -> tuple[dict[str, Any], list[np.ndarray]]:
-    """Run or continue a federation. Return its final status and all versions. `options` are those of the sites."""
+async def run(folder: Path, site_class: Any, rounds: int, **spec: Any) -> tuple[dict[str, Any], list[np.ndarray]]:
+    """Run or continue a federation. Return its final status and all versions."""
     document = federation(3, rounds, **{**MASKS, "controller": {"keepVersions": 10}, **spec})
     async with controller(folder, document, METISFL_CONTINUE_BEFORE=str(time.time())) as addresses:
-        await asyncio.gather(*(learn(addresses["grpc"], n, site_class, folder, **options[n]) for n in range(3)))
+        await asyncio.gather(*(learn(addresses["grpc"], n, site_class, folder) for n in range(3)))
         status = (await get(addresses, "/v1/federation")).json()
         versions = [await get(addresses, f"/v1/models/{n}") for n in range(status["committedRounds"] + 1)]
     return status, [load(version.content)["w"] for version in versions]
@@ -180,18 +177,6 @@ async def test_a_restarted_controller_opens_a_stored_sum_with_its_range(
             model = load((await get(addresses, "/v1/models/1")).content)["w"]
     np.testing.assert_allclose(model, mean(1000), rtol=0, atol=1e-5)
     assert set(site_class.trainings.values()) == {1}
-
-
-async def test_a_learner_without_wider_ranges_only_stops_a_run_that_needs_one(
-    tmp_path: Path, opened_ranges: list[float]
-) -> None:
-    options = [{"capabilities": WITHOUT_WIDER_RANGES}, {}, {}]
-    status, versions = await run(tmp_path, sites([1, 1000]), 2, options)
-    assert (status["state"], status["reason"], status["committedRounds"]) == ("Failed", "SecureAggregationFailed", 1)
-    assert "release 0.10.0 at site-0" in status["message"]
-    assert "clippingRange" in status["message"]
-    np.testing.assert_allclose(versions[1], mean(1), rtol=0, atol=1e-7)
-    assert opened_ranges == [8] * 3
 
 
 async def test_a_run_that_began_with_the_earlier_default_keeps_it(tmp_path: Path) -> None:

@@ -411,7 +411,7 @@ async def test_a_site_refuses_a_question_without_the_rules_on_disclosure(tmp_pat
         await asyncio.gather(start(0), return_exceptions=True)
         status = await get(api, "federation")
     assert status["reason"] == "AnalysisFailed"
-    assert "without the rules on disclosure; upgrade it and all sites to release 0.10.0" in status["message"]
+    assert "without the rules on disclosure; upgrade it and all sites to release 0.11.0" in status["message"]
 
 
 async def test_policies_without_analyses_are_refused_by_name(tmp_path):

@@ -104,9 +104,8 @@ def test_a_group_is_one_site():
         np.testing.assert_allclose(part, parts(np.hstack(members))[name], atol=1e-12)
     census = CensusOf([AnalysisSpec(name="x", type="Table")], TableSpec(columns=[{"name": "age"}]))
     site = census.answer({"age": np.arange(5.0)}, [True], masked=True)
-    group = census.as_one_site(census.of_group(total_of([site, site])))
-    # A controller of release 0.10.0 applies the rules only if each site adds 1 to its rows.
-    assert (Sizes.of(site), Sizes.of(group)) == ((5, 6), (10, 11))
+    group = census.as_one_site(total_of([site, site]))
+    assert (Sizes.of(site), Sizes.of(group)) == ((5, 5), (10, 10))
 
 
 @pytest.mark.parametrize("seed", range(20))

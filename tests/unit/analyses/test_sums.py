@@ -89,7 +89,7 @@ def test_a_group_counts_as_one_site_that_has_one_value_only_if_all_its_learners_
         return census.answer({"arm": np.array(values, float)}, [True], masked=True)
 
     def group(*members):
-        return census.as_one_site(census.of_group(total_of(members, census.shape)))
+        return census.as_one_site(total_of(members, census.shape))
 
     assert group(site(1), site(1, 1), site(np.nan)).words().tolist() == site(1, 1, 1, 1).words().tolist()
     assert group(site(0), site(1)).words().tolist() == site(0, 1).words().tolist()

@@ -13,7 +13,6 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from metisfl import __version__
 from metisfl.api import FederationDocument, FederationState, LearnerDocument
 from metisfl.backoff import Backoff
 from metisfl_cli.main import main
@@ -371,42 +370,21 @@ def describe_site(stage, packages):
 
 
 def test_a_site_before_the_oldest_peer_is_refused_and_told_what_to_install(stage):
-    describe_site(stage, {"metisfl-operator": "0.9.0"})
-    refusal = "a has release 0.9.0 of metisfl-operator, and needs 0.10.0 or later"
+    describe_site(stage, {"metisfl-operator": "0.10.0"})
+    refusal = "a has release 0.10.0 of metisfl-operator, and needs 0.11.0 or later"
     assert refusal in stage.start_study("one", "--force", status=1)
 
-    describe_site(stage, {"metisfl-operator": "0.10.0", "gpu/metisfl-operator": "0.9.0"})
+    describe_site(stage, {"metisfl-operator": "0.11.0", "gpu/metisfl-operator": "0.10.0"})
     learner = {"entrypoint": "learner:Mean", "dataset": "values", "environment": "gpu"}
-    assert "the environment gpu of a has release 0.9.0" in stage.start_study("one", status=1, learner=learner)
+    assert "the environment gpu of a has release 0.10.0" in stage.start_study("one", status=1, learner=learner)
     assert stage.folder.names() == []
     stage.start_study("one")
 
 
-def test_a_site_that_is_older_than_the_coordinator_is_named(stage):
-    describe_site(stage, {"metisfl-operator": "0.10.0"})
-    assert f"it has release 0.10.0 of MetisFL, which is older than {__version__}" in stage.start_study("one")
-
-
-@pytest.mark.parametrize(
-    ("name", "column", "fields"),
-    [
-        ("missingIndicators", {}, {"missingIndicators": True}),
-        ("detectionLimits", {"detectionLimits": True}, {}),
-        ("time.month", {}, {"time": {"column": "x", "month": "month", "heldOutFrom": "2020-01-01"}}),
-        ("text.frozenEncoder", {"type": "Text"}, {"text": {"encoding": "Raw", "frozenEncoder": True}}),
-        ("subgroups", {"type": "Category", "values": ["F", "M"]}, {"subgroups": ["x"]}),
-    ],
-)
-def test_a_site_whose_release_cannot_read_the_table_is_refused(stage, name, column, fields):
-    table = {"columns": [{"name": "x"} | column, {"name": "month"}, {"name": "y"}], "target": "y"} | fields
-    refusal = f"spec.table has {name}, which this learner's release cannot read: install metisfl-operator 0.11.0"
-    learner = {"entrypoint": "learner:Mean", "dataset": "values", "environment": "gpu"}
-    for of_service, of_environment in [("0.10.0", "0.10.0"), ("0.10.0", "0.11.0"), ("0.11.0", "0.11.0")]:
-        describe_site(stage, {"metisfl-operator": of_service, "gpu/metisfl-operator": of_environment})
-        is_refused = of_service == "0.10.0"
-        options = () if is_refused else ("--force",)  # The empty policy allows neither texts nor a split by time.
-        output = stage.start_study("one", *options, status=int(is_refused), table=table, learner=learner)
-        assert (refusal in output) == is_refused
+def test_a_site_that_is_older_than_the_coordinator_is_named(stage, monkeypatch):
+    monkeypatch.setattr("metisfl_cli.trial.sites.__version__", "99.0.0")
+    describe_site(stage, {"metisfl-operator": "0.11.0"})
+    assert "it has release 0.11.0 of MetisFL, which is older than 99.0.0" in stage.start_study("one")
 
 
 def test_the_unit_runs_the_service_in_its_folder_without_root_privileges(stage):

@@ -33,16 +33,16 @@ def described(stage, release, policy=None):
 
 def test_a_site_before_the_oldest_peer_gets_no_offer_and_is_told_what_to_install(staged):
     stage = staged()
-    file, description = described(stage, "0.9.0")
+    file, description = described(stage, "0.10.0")
     file.write_text(yaml.safe_dump(description))
     (stage.project / "study.yaml").write_text(yaml.safe_dump(stage.federation("one")))
     stage.prepare("one")
-    refusal = f"{SITE} has release 0.9.0 of metisfl-operator, and needs 0.10.0 or later"
+    refusal = f"{SITE} has release 0.10.0 of metisfl-operator, and needs 0.11.0 or later"
     assert refusal in stage.metisfl("check", "study.yaml", "--sites", file.parent, status=1)
     assert refusal in stage.send(stage.root / "one", status=1)
     assert stage.folder.names() == []
 
-    file.write_text(yaml.safe_dump(described(stage, "0.10.0")[1]))
+    file.write_text(yaml.safe_dump(described(stage, "0.11.0")[1]))
     stage.send("one")
     assert stage.folder.names() == ["one"]
 

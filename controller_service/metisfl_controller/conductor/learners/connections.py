@@ -108,8 +108,6 @@ class Connections:
     """Creates a learner's STOP task."""
     needs: Sequence[Need] = ()
     """Capabilities that the class of a learner that trains must have."""
-    table_refusal: Callable[[Sequence[int]], str | None] = lambda capabilities: None
-    """Returns why a learner with these capabilities cannot read the federation's table."""
     activities: Activities = field(default_factory=Activities)
     progress: Progress = field(default_factory=Progress)
     no_aggregators: str | None = None
@@ -141,7 +139,6 @@ class Connections:
         learner.attachments = pb.CAPABILITY_ATTACHMENTS in request.capabilities
         learner.model_cells = pb.CAPABILITY_MODEL_CELLS in request.capabilities
         learner.unmasked_cells = pb.CAPABILITY_UNMASKED_CELLS in request.capabilities
-        learner.can_widen = pb.CAPABILITY_WIDER_RANGES in request.capabilities
         self.progress.joined(learner.id, self.clock())
         self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
         return learner
@@ -149,9 +146,6 @@ class Connections:
     def _refuse_if_unsuitable(self, request: pb.JoinRequest) -> None:
         """Raise JoinRefusedError if a learner is too old, lacks a capability or the key, or may not aggregate."""
         if message := release_refusal(request.software_version, "this learner"):
-            self.registry.refuse(request.group, request.ordinal, message)
-
-        if message := self.table_refusal(request.capabilities):
             self.registry.refuse(request.group, request.ordinal, message)
 
         if request.framework == AGGREGATOR and self.no_aggregators is not None:

@@ -137,8 +137,7 @@ class MaskedSummation(Summation):
         return self._background.start(self._versions.in_turn(lambda: self._rule.expect(packing)))
 
     def receive(self, learner: str, reply: pb.MaskingReply) -> None:
-        can_widen = self._connections.registry.learners[learner].can_widen
-        self._connections.handle(event_of(learner, reply, can_widen=can_widen))
+        self._connections.handle(event_of(learner, reply))
 
     async def before_finish(self, commit: m.CommitRound) -> m.Event | None:
         """Remove the masks from the round's sum. Returns the event that reports a failure, or None on success."""

@@ -63,14 +63,14 @@ class StepEncoder:
         return message
 
 
-def event_of(learner: str, reply: pb.MaskingReply, *, can_widen: bool) -> m.SummationEvent:
+def event_of(learner: str, reply: pb.MaskingReply) -> m.SummationEvent:
     """The event for a learner's reply. Raises ValueError if the reply is invalid."""
     task = TaskId.parse(reply.task_id)
     if task.learner != learner:
         raise ValueError(f"the task belongs to {task.learner}")
     match reply.WhichOneof("reply"):
         case "keys":
-            return masks.KeysAnnounced(task, from_message(reply.keys), can_widen)
+            return masks.KeysAnnounced(task, from_message(reply.keys))
         case "shares":
             return masks.SecretsShared(task, share_contents(reply.shares))
         case "opened":

@@ -112,7 +112,7 @@ class Analyses(SumsHost[Asked]):
     async def _group_total(self, question: Asked) -> Summands:
         async with self._summing:
             if isinstance(question, Census):
-                return CensusOf.of_group(await self._take_census())
+                return await self._take_census()
             return await self._total(question)
 
     async def _run(self) -> None:

@@ -449,7 +449,6 @@ class JoinRequest(_message.Message):
     CODE_SHA256_FIELD_NUMBER: _builtins.int
     WANTS_MODEL_FIELD_NUMBER: _builtins.int
     ONLY_TO_LEAVE_FIELD_NUMBER: _builtins.int
-    READS_SOURCE_PARTITIONS_FIELD_NUMBER: _builtins.int
     protocol_version: _builtins.int
     group: _builtins.str
     """The learner group, and the learner's ordinal in it. Together, they identify the learner."""
@@ -466,11 +465,11 @@ class JoinRequest(_message.Message):
     """The learner downloads the published model after STOP, and then leaves."""
     only_to_leave: _builtins.bool
     """The learner takes no part, and only joins to say why in Leave."""
-    reads_source_partitions: _builtins.bool
-    """Always set, because a controller of release 0.10.0 reads it."""
     @_builtins.property
     def codecs(self) -> _containers.RepeatedScalarFieldContainer[_model_pb2.Codec.ValueType]:
-        """The supported codecs. Only a controller of release 0.10.0 reads them and the compressions."""
+        """The supported codecs. Only controllers that are too old read them and the compressions. Without them, such a
+        controller would refuse the learner for a wrong reason, and nobody would learn which release to install.
+        """
 
     @_builtins.property
     def compressions(self) -> _containers.RepeatedScalarFieldContainer[_model_pb2.Compression.ValueType]:
@@ -495,11 +494,10 @@ class JoinRequest(_message.Message):
         code_sha256: _builtins.str = ...,
         wants_model: _builtins.bool = ...,
         only_to_leave: _builtins.bool = ...,
-        reads_source_partitions: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "code_sha256", b"code_sha256", "codecs", b"codecs", "compressions", b"compressions", "framework", b"framework", "group", b"group", "key_fingerprint", b"key_fingerprint", "only_to_leave", b"only_to_leave", "ordinal", b"ordinal", "protocol_version", b"protocol_version", "reads_source_partitions", b"reads_source_partitions", "software_version", b"software_version", "wants_model", b"wants_model"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "code_sha256", b"code_sha256", "codecs", b"codecs", "compressions", b"compressions", "framework", b"framework", "group", b"group", "key_fingerprint", b"key_fingerprint", "only_to_leave", b"only_to_leave", "ordinal", b"ordinal", "protocol_version", b"protocol_version", "software_version", b"software_version", "wants_model", b"wants_model"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -626,7 +624,7 @@ class JoinResponse(_message.Message):
     evaluator: _builtins.bool
     """This learner only evaluates, and needs no training data."""
     software_version: _builtins.str
-    """The controller's release (metisfl.wire.releases). Release 0.10.0 leaves it out."""
+    """The controller's release (metisfl.wire.releases). A learner refuses a controller that leaves it out."""
     all_trainable: _builtins.bool
     """Flower's buffers are to be declared as trainable: the federation's model has only trainable tensors, or there is no
     model yet and plain_mean is set. Always present, like wrapped_name and sends_model.
@@ -1307,8 +1305,7 @@ class Roster(_message.Message):
     """If set, it replaces SecureAggregation.clipping_range: one of metisfl.secure_aggregation.quantisation.RANGES."""
     clips: _builtins.bool
     """The spec sets the range, so larger values are clipped. Otherwise, the learner replies with
-    TaskFailure.range_exceeded. Release 0.10.0 never sets this, but a SecureAggregation.clipping_range other than 8
-    means the same.
+    TaskFailure.range_exceeded.
     """
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MaskingKeys]:

@@ -45,7 +45,7 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
     rules = policy.table or TablePolicy()
 
     # Read the headings, and guess the type of each column.
-    # Dates have the type Other, because coordinators of 0.10.0 know no type for them.
+    # Dates have the type Other, because coordinators of 0.11.0 know no type for them.
     guessed = draft(file, None, options, _ignore).table["columns"]
     drafted = {comparable(column["name"]): column for column in guessed if column["type"] != "Date"}
     sheet = examples_of(file, ReaderArguments([], options, _ignore, _ignore, logged(_ignore)), [])

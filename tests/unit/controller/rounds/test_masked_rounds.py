@@ -51,7 +51,6 @@ class SimulatedLearner:
     examples: int = 10
     """In its reports. It announces ten."""
     identities: Identities | None = None
-    can_widen: bool = True
     sessions: dict[str, LearnerSession] = field(default_factory=dict)
     uploads: dict[str, np.ndarray] = field(default_factory=dict)
     shared: dict[str, masks.SecretsShared] = field(default_factory=dict)
@@ -73,7 +72,7 @@ class SimulatedLearner:
             case m.Dispatch():
                 self.running = str(task)
                 self.sessions = {str(task): self.sessions.get(str(task)) or LearnerSession(self.identities)}
-                return [masks.KeysAnnounced(task, self.sessions[str(task)].announcement, self.can_widen)]
+                return [masks.KeysAnnounced(task, self.sessions[str(task)].announcement)]
         session = self.sessions.get(str(task))
         if session is None:
             return [m.TaskFailed(task, "the keys are gone")]
@@ -267,25 +266,6 @@ def test_a_round_without_faults_exchanges_keys_and_asks_for_shares_once() -> Non
     assert len(asked) == 5 * ROUNDS
     sessions = {command.roster.session for command in f.said if isinstance(command, masks.SendRoster)}
     assert len(sessions) == ROUNDS
-
-
-@pytest.mark.parametrize("is_lost", [False, True])
-def test_a_sum_is_stored_only_after_a_further_message_of_a_learner_that_may_have_clipped(is_lost: bool) -> None:
-    """That message has its warning. If it never comes, the sum is made again."""
-    rosters: list[masks.SendRoster] = []
-
-    def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
-        if isinstance(command, masks.SendRoster) and site.name == "a-4" and f.version == 0:
-            assert not any(isinstance(each, masks.StoreSum) for each in [*f.said, *f.queue])
-            rosters.append(command)
-            if is_lost and len(rosters) == 2:
-                f.dies(site)
-
-    f = Simulation(5, fault, away={"a-4"})
-    f.sites["a-4"].can_widen = False
-    assert f.run().complete
-    assert rosters == [rosters[0]] * 2
-    assert ("a-4" in f.commits[0].contributors) != is_lost
 
 
 @pytest.mark.parametrize("step", [m.Dispatch, masks.SendRoster, masks.PassShares, masks.AskForShares])

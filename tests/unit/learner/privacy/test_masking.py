@@ -114,7 +114,7 @@ async def test_learners_with_identity_keys_confirm_the_training_that_they_masked
             sites[0].respond(contributors=question)
 
 
-async def test_a_controller_that_cannot_widen_the_default_range_gets_no_clipped_update() -> None:
+async def test_an_update_beyond_the_range_is_not_clipped_unless_the_roster_says_so() -> None:
     sites = [Site.of(number) for number in range(3)]
     model = BASE.copy()
     LAYOUT.views(model)["w"][0] += 9

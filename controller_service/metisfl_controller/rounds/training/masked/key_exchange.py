@@ -37,8 +37,6 @@ class KeyExchange:
         """Begin to collect keys. `session` identifies the exchange. The roster gets `shifts` and the range."""
         self.shifts = shifts
         self.clipping_range = clipping_range
-        self.cannot_widen: set[TaskId] = set()
-        """The tasks of learners that clip their updates to the first range, whatever the roster says."""
         self.roster: Roster | None = None
         """The learners' keys, once the roster is fixed."""
         self.tasks: tuple[TaskId, ...] = ()
@@ -64,14 +62,12 @@ class KeyExchange:
         """Record a learner's keys or shares. Repeated and late messages are ignored, and so are keys that are not new:
         no roster may have one twice."""
         match message:
-            case masks.KeysAnnounced(task, keys, can_widen) if self.roster is None:
+            case masks.KeysAnnounced(task, keys) if self.roster is None:
                 new_keys = {keys.encryption_key, keys.mask_key} - self._announced
                 are_both_new = len(new_keys) == 2
                 if are_both_new:
                     self._announced |= new_keys
                     self._keys[task] = keys
-                    if not can_widen:
-                        self.cannot_widen.add(task)
             case masks.SecretsShared(task, shares) if self.shared is None and task in self._positions:
                 self._shares.setdefault(self._positions[task], shares)
             case _:
@@ -79,7 +75,6 @@ class KeyExchange:
 
     def withdraw(self, task: TaskId) -> None:
         """Forget the keys of a learner that was restarted before the roster was fixed. It will announce new ones."""
-        self.cannot_widen.discard(task)
         if keys := self._keys.pop(task, None):
             self._announced -= {keys.encryption_key, keys.mask_key}
 
@@ -106,11 +101,11 @@ class KeyExchange:
         if position is None:
             return
         if self.shared is None:
-            self.send_roster(task)
+            self._send_roster(task)
         elif position in self.shared:
             self._pass_shares(task)
 
-    def send_roster(self, task: TaskId) -> None:
+    def _send_roster(self, task: TaskId) -> None:
         """Send the roster to a learner that is in it. That replies with its shares, however often it is asked."""
         position = self._positions.get(task)
         if self.roster is not None and position is not None:
@@ -148,7 +143,7 @@ class KeyExchange:
         self.roster = Roster(self._session, tuple(self._keys[task] for task in self.tasks), self._min_contributors)
         self.largest_examples = self._largest_of(self.tasks)
         for task in self.tasks:
-            self.send_roster(task)
+            self._send_roster(task)
 
     def _finish_exchange(self, ready: Set[TaskId]) -> None:
         """Pass the shares on to the `ready` tasks, which have sent theirs, or set `failed` if they are too few."""

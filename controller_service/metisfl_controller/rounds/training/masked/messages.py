@@ -49,8 +49,6 @@ class KeysAnnounced(SummationEvent):
 
     task: TaskId
     keys: Announcement
-    can_widen: bool = True
-    """False for a learner of release 0.10.0, which clips its update to the first range."""
 
 
 @dataclass(frozen=True)

@@ -30,7 +30,7 @@ from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Stand
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, Step
 from metisfl_controller.rounds.training.masked import messages as masks
-from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS, KeyExchange
+from metisfl_controller.rounds.training.masked.key_exchange import KeyExchange
 from metisfl_controller.rounds.training.masked.opening import ANSWER_SECONDS, Opening
 from metisfl_controller.rounds.training.synchronous.protocol import RoundProtocol
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
@@ -40,14 +40,6 @@ from metisfl_controller.rounds.values.training_report import TrainingReport
 
 _GROWTH = 2
 """A learner that reports more examples than it announced may report this many times more in the next round."""
-
-
-def cannot_widen(learners: str) -> str:
-    """Return why a federation stops if an update does not fit, and these learners have release 0.10.0."""
-    return (
-        f"an update changes a value by more than {RANGES[0]:g}, and release 0.10.0 at {learners} cannot mask that "
-        "without clipping it; upgrade there, or set privacy.secureAggregation.clippingRange above the largest change"
-    )
 
 
 class MaskedTraining(RoundTraining):
@@ -87,8 +79,6 @@ class MaskedTraining(RoundTraining):
         """How often the range was widened in this round."""
         self._exceeding: set[str] = set()
         """Learners whose updates do not fit into the session's range."""
-        self._unconfirmed: dict[TaskId, float] = {}
-        """When the updates arrived that may have been clipped without notice so far. See `_ask_whether_clipped`."""
 
     # ---- a round's course
 
@@ -176,9 +166,6 @@ class MaskedTraining(RoundTraining):
 
         if self._exceeding and not last:
             return self._widen(open_round, now)
-        if self._widenings and exchange.cannot_widen and not last:
-            learners = listed(by_number(task.learner for task in exchange.cannot_widen))
-            return GiveUp(RunReason.SECURE_AGGREGATION_FAILED, f"round {open_round.number}: {cannot_widen(learners)}")
 
         # Advance the key exchange, and begin another one if this one cannot lead to a quorum.
         if exchange.shared is None:
@@ -202,8 +189,6 @@ class MaskedTraining(RoundTraining):
         largest_weight = max(map(self._plan.weigh, self._reports.values()))
         if largest_weight > exchange.largest_examples:
             return None if last else self._weigh_again(open_round, now)
-        if self._unconfirmed:
-            return None if last else self._await_confirmations(open_round, now)
         return step
 
     def _ask_again(self, open_round: OpenRound, now: float) -> None:
@@ -262,27 +247,6 @@ class MaskedTraining(RoundTraining):
         self._restart_session(open_round, now)
         return None
 
-    def _ask_whether_clipped(self, task: TaskId, now: float) -> None:
-        """Find out whether a learner that cannot widen the range has clipped the update that it has delivered.
-
-        It only says so in a warning, which ends the federation, but which the upload can overtake. Its next message has
-        that warning. So it gets the roster again, and the sum is not opened until it has replied.
-        """
-        assert self._exchange is not None
-        self._unconfirmed[task] = now
-        self._exchange.send_roster(task)
-
-    def _await_confirmations(self, open_round: OpenRound, now: float) -> GiveUp | None:
-        """Wait for the replies to `_ask_whether_clipped`. If one is overdue, make another attempt, or give up."""
-        if now < min(self._unconfirmed.values()) + STEP_SECONDS:
-            return None
-        if open_round.attempt >= self._plan.max_attempts:
-            learners = listed(by_number(task.learner for task in self._unconfirmed))
-            message = f"round {open_round.number}: no message from {learners} says that its update was not clipped"
-            return GiveUp(RunReason.SECURE_AGGREGATION_FAILED, message)
-        self._ask_again(open_round, now)
-        return None
-
     # ---- sessions
 
     def _begin_session(self, open_round: OpenRound, now: float) -> None:
@@ -303,7 +267,6 @@ class MaskedTraining(RoundTraining):
         )
         self._reports = {}
         self._exceeding = set()
-        self._unconfirmed = {}
         self._without_keys = set()
         open_round.min_updates = max(self._plan.min_updates, len(self._required_contributors))
         if open_round.evaluation is not None and open_round.evaluation.settled:
@@ -478,8 +441,6 @@ class MaskedTraining(RoundTraining):
         match event:
             case masks.KeysAnnounced(task) | masks.SecretsShared(task) if self._exchange and self.expects(task):
                 self._exchange.handle(event)
-            case masks.SecretsShared(task):
-                self._unconfirmed.pop(task, None)
             case masks.RangeExceeded(task) if self._plan.clipping_range:
                 self.failed(task, "it did not clip its update to clippingRange")
             case masks.RangeExceeded(task) if self.expects(task):
@@ -537,9 +498,6 @@ class MaskedTraining(RoundTraining):
         self._reports[task] = report
         self._reported_examples[task.learner] = report.examples
         super().delivered(task, report, now)
-        assert self._exchange is not None
-        if task in self._exchange.cannot_widen and not self._plan.clipping_range:
-            self._ask_whether_clipped(task, now)
 
     def _weigh(self, report: TrainingReport) -> float:
         """Return the relative weight with which the learner has scaled its update before masking it."""
