@@ -23,7 +23,7 @@ from metisfl.federation.sources import Sources
 from metisfl.logs import ContextLogger
 from metisfl.settings import SettingsError
 from metisfl.spec import Federation, FederationFile, FederationSpec, SpecError
-from metisfl.spec.constraints import immutable_changes
+from metisfl.spec.checks import immutable_changes
 from metisfl.variables import ControllerVariable
 from metisfl_controller.custom_classes import load_all
 from metisfl_controller.libraries import allow_scipy

@@ -14,9 +14,8 @@ from metisfl.api import (
     PartialConfusionMatrix,
     WarningDocument,
 )
-from metisfl_driver.local.results.record import RunRecord
+from metisfl_driver.local.results.record import RunRecord, upgraded
 from metisfl_driver.local.results.report import write_report
-from metisfl_driver.local.results.upgrading import upgraded
 from metisfl_reports.page import joined
 from tests.browser.conftest import Browser
 from tests.support.local_samples import START, judged, learner, overfitted, record

@@ -5,8 +5,8 @@ import yaml
 
 from metisfl.api import RocCurve
 from metisfl.spec.table import TableSpec
+from metisfl_driver.local.results.record import upgraded
 from metisfl_driver.local.results.report import write_report
-from metisfl_driver.local.results.upgrading import upgraded
 from tests.support.local_samples import YAML, overfitted, record
 from tests.support.table_statistics import NUMBER, statistics
 

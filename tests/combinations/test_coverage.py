@@ -6,7 +6,7 @@ import pytest
 
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.aggregation import AggregationRule, Weighting
-from metisfl.spec.aggregators import why_no_aggregators
+from metisfl.spec.checks import why_no_aggregators
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.selection import SelectionType
 from metisfl.spec.server_optimizer import ServerOptimizerType

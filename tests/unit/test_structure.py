@@ -5,8 +5,10 @@ import re
 import subprocess
 import sys
 import tomllib
+from graphlib import TopologicalSorter
 from pathlib import Path
 
+import grimp
 import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 from packaging.requirements import Requirement
@@ -86,6 +88,14 @@ def test_images_and_checks_have_every_package_of_the_wheel() -> None:
         assert f"\n!{folder}\n" in (ROOT / ".dockerignore").read_text()
         for image in ("controller", "learner", "operator"):
             assert f"\nCOPY {folder} {folder}\n" in (ROOT / f"Dockerfile.{image}").read_text()
+
+
+def test_no_modules_import_each_other_in_a_circle() -> None:
+    """Imports inside functions and those for types count too. The CycleError names the modules of a circle."""
+    graph = grimp.build_graph(*IMPORTS["root_packages"], cache_dir=None)
+    imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+    order = list(TopologicalSorter(imports).static_order())
+    assert order.index("metisfl.spec") < order.index("metisfl_controller.service")
 
 
 def test_a_confined_learner_may_read_every_package_that_it_may_import() -> None:

@@ -7,7 +7,7 @@ from typing import BinaryIO
 
 from metisfl.federation.terms import required_capabilities
 from metisfl.spec import FederationSpec
-from metisfl.spec.aggregators import why_no_aggregators
+from metisfl.spec.checks import why_no_aggregators
 from metisfl.spec.custom import CustomAggregationSpec
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.server_optimizer import RateSchedule

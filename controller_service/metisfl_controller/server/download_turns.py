@@ -4,12 +4,16 @@ Downloads take turns for each chunk, not for a whole model, so that no learner w
 """
 
 import asyncio
-from typing import Any
-
-from metisfl_controller.server.calls import Context
+from typing import Any, Protocol
 
 TURN_SECONDS = 10.0
 """A turn ends after this time even if the chunk is still unsent, so that sites that stop reading block nobody."""
+
+
+class Stream(Protocol):
+    """The call of one download."""
+
+    async def write(self, message: Any) -> None: ...
 
 
 class DownloadTurns:
@@ -19,8 +23,8 @@ class DownloadTurns:
         self.streams = streams
         self._turns = asyncio.Semaphore(streams)
 
-    async def write(self, context: Context, message: Any) -> None:
-        """Wait for a turn, and send the message. Raises what `context.write` raises."""
+    async def write(self, stream: Stream, message: Any) -> None:
+        """Wait for a turn, and send the message. Raises what `stream.write` raises."""
         await self._turns.acquire()
         has_turn = True
 
@@ -32,7 +36,7 @@ class DownloadTurns:
 
         timer = asyncio.get_running_loop().call_later(TURN_SECONDS, end_turn)
         try:
-            await context.write(message)
+            await stream.write(message)
         finally:
             timer.cancel()
             end_turn()

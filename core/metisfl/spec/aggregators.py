@@ -3,7 +3,7 @@
 An aggregator is a learner of one federation, its parent, and the controller of another, its group.
 """
 
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import Annotated, NamedTuple
 
 from pydantic import Field
 
@@ -11,7 +11,7 @@ from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import rules_that
 from metisfl.spec.conditions import FieldCondition, Json, equals, has, one_of
 from metisfl.spec.constraint import Constraint, Setting, require
-from metisfl.spec.fields import GroupName, ObjectName, SpecModel, as_document
+from metisfl.spec.fields import GroupName, ObjectName, SpecModel
 from metisfl.spec.groups import AGGREGATED
 from metisfl.spec.overlap import OVERLAP
 from metisfl.spec.privacy import CKKS, MASKED_METRICS
@@ -19,9 +19,6 @@ from metisfl.spec.protocol import SEMI_SYNCHRONOUS
 from metisfl.spec.topology import SWARM
 from metisfl.spec.training import LOCAL_BASELINE
 from metisfl.text import alternatives
-
-if TYPE_CHECKING:
-    from metisfl.spec.federation import FederationSpec
 
 MAX_AGGREGATORS = 100
 """The most aggregators of a group. The names of their federations end in their numbers."""
@@ -87,7 +84,7 @@ class _Requirement(NamedTuple):
 
 _OF_MEANS = rules_that(lambda rule: rule.of_means)
 
-_REQUIREMENTS = (
+REQUIREMENTS = (
     _Requirement(
         f"aggregation.rule {alternatives(_OF_MEANS)}",
         "other rules use the updates of single learners, and an aggregator sends their mean",
@@ -126,15 +123,6 @@ _REQUIREMENTS = (
         ~CKKS,
     ),
 )
-
-
-def why_no_aggregators(spec: FederationSpec) -> str | None:
-    """Why learners of this federation cannot be aggregators, and what to do; None if they can."""
-    document = as_document(spec)
-    for requirement in _REQUIREMENTS:
-        if not requirement.condition.holds(document):
-            return f"aggregators require {requirement.what}: {requirement.why}"
-    return None
 
 
 def _groups_with_aggregator(spec: Json) -> list[Json]:
@@ -184,5 +172,5 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         has("controller.aggregatorResources").implies(has("parent")),
         "controller.aggregatorResources requires spec.parent; set learnerGroups[].aggregator.resources instead",
     ),
-    *(_AGGREGATOR.requires(*requirement) for requirement in _REQUIREMENTS),
+    *(_AGGREGATOR.requires(*requirement) for requirement in REQUIREMENTS),
 )

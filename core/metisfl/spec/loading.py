@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from metisfl.spec.constraints import cluster_problems
+from metisfl.spec.checks import cluster_problems
 from metisfl.spec.federation import KIND, Federation, FederationSpec
 from metisfl.spec.overrides import apply_override
 from metisfl.spec.problems import SpecError, closest, shown

@@ -212,12 +212,22 @@ class TableAccess:
         if problem := lacking("tables", *TABLES):
             raise ImportError(f"spec.analyses {problem}")
         from metisfl.spec.derived import read_table
-        from metisfl_learner.tables.analysed_rows import AnalysedRows
+        from metisfl_learner.tables.analysed_rows import AnalysedRows, AnalysisSettings
 
         spec = read_table(self.declaration)
         rows = self._file_rows(file, spec, options, log, warn)
         self._keep(rows, file, options)
-        return AnalysedRows(self, spec, rows, log, warn)
+        settings = AnalysisSettings(
+            declaration=self.declaration,
+            analyses=self.analyses,
+            masked=self.masked,
+            leaves_out_subgroups=self.leaves_out_subgroups,
+            reports_units=self.reports_units,
+            split_key=self.split_key,
+            splitting=self.splitting,
+            group=self.group,
+        )
+        return AnalysedRows(settings, spec, rows, log, warn)
 
     def _withheld_columns(self, site: SiteRows) -> list[str]:
         """Return the columns that the statistics lack from this site, of which the controller has already warned."""

@@ -3,9 +3,9 @@
 import hashlib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -29,14 +29,12 @@ from metisfl.wire.sums import Summands
 from metisfl_analyses.building import build_analysis, comparisons_of
 from metisfl_analyses.sums import Census, CensusOf, Sizes, Step, read_asked
 from metisfl_learner.exits import FaultError
+from metisfl_learner.tables.group_rows import GroupRows
 from metisfl_learner.tables.other_unit import report_other_unit, warn_of_suspects
 from metisfl_learner.tables.split import TableSplit
-from metisfl_learner.tables.splitting import Share
+from metisfl_learner.tables.splitting import Share, Splitting
 from metisfl_reader.derivation import Derivation
 from metisfl_reader.reading import TableRows
-
-if TYPE_CHECKING:
-    from metisfl_learner.tables.access import TableAccess
 
 _LATE = "late"
 """Marks a record of rows that was made after earlier answers. The site may stop again before its warning arrives."""
@@ -145,6 +143,20 @@ class _Selection:
         return list(sets)
 
 
+@dataclass(frozen=True, kw_only=True)
+class AnalysisSettings:
+    """How a site answers analyses. The fields are those of `TableAccess`."""
+
+    declaration: str
+    analyses: str
+    masked: bool
+    leaves_out_subgroups: bool
+    reports_units: bool
+    split_key: str = field(repr=False)
+    splitting: Splitting
+    group: GroupRows | None
+
+
 class AnalysedRows:
     """Answers the questions of the federation's analyses from a site's rows. It implements `Contribution`.
 
@@ -153,7 +165,9 @@ class AnalysedRows:
     raises ValueError and CodeError.
     """
 
-    def __init__(self, access: TableAccess, table: TableSpec, rows: TableRows, log: ContextLogger, warn: Warn) -> None:
+    def __init__(
+        self, settings: AnalysisSettings, table: TableSpec, rows: TableRows, log: ContextLogger, warn: Warn
+    ) -> None:
         # The first digests are those of the cells, and the last those of the persons, if the table has any.
         assert rows.digests is not None
         self._row_digests = rows.digests[0]
@@ -162,18 +176,18 @@ class AnalysedRows:
 
         # Each analysis names its own outcome.
         without_outcome = table.model_copy(update={"target": None, "event": None})
-        split = whole_split = TableSplit.of(rows, without_outcome, Share.of(None, None), access.split_key)
-        if access.group is not None:
-            if (own_rows := access.group.part_of(rows)) is not rows:
-                split = TableSplit.of(own_rows, without_outcome, Share.of(None, None), access.split_key)
-            access.group.add(split)
+        split = whole_split = TableSplit.of(rows, without_outcome, Share.of(None, None), settings.split_key)
+        if settings.group is not None:
+            if (own_rows := settings.group.part_of(rows)) is not rows:
+                split = TableSplit.of(own_rows, without_outcome, Share.of(None, None), settings.split_key)
+            settings.group.add(split)
 
-        entries = read_analyses(access.analyses)
+        entries = read_analyses(settings.analyses)
         self._analyses = {
-            entry.name: build_analysis(entry, table, masked=access.masked, component="learner", study=entries)
+            entry.name: build_analysis(entry, table, masked=settings.masked, component="learner", study=entries)
             for entry in entries
         }
-        self._access = access
+        self._settings = settings
         self._census = CensusOf(entries, table)
         self._min_count = table.min_count
         self._own = _Selection(split, entries, table)
@@ -236,7 +250,7 @@ class AnalysedRows:
         answer = self._census.answer(
             self._own.columns,
             has_rows,
-            masked=self._access.masked,
+            masked=self._settings.masked,
             selected=self._own.selected,
             excluded=self._own.excluded,
         )
@@ -276,7 +290,7 @@ class AnalysedRows:
 
     def _report_units(self, inputs: dict[str, Comparison], outcomes: list[Comparison]) -> None:
         """Report a term that has another unit here, or else warn of the columns that may have one."""
-        if report_other_unit(inputs, outcomes, self._warn, names_column=self._access.reports_units):
+        if report_other_unit(inputs, outcomes, self._warn, names_column=self._settings.reports_units):
             return
         suspects = {repr(name): column for name, column in inputs.items() if column.is_suspect}
         for outcome in outcomes:
@@ -290,14 +304,14 @@ class AnalysedRows:
                 column.own,
                 column.others,
             )
-        if self._access.reports_units:
+        if self._settings.reports_units:
             warn_of_suspects(list(suspects), self._warn)
 
     def _used_row_sets(self, analysis: str) -> list[RowSet]:
         """Return the sets of rows that an analysis uses, or none if its code fails. That analysis is then never
         answered, and the others are not affected."""
         try:
-            return self._whole.used(self._analyses[analysis], leaves_out_subgroups=self._access.leaves_out_subgroups)
+            return self._whole.used(self._analyses[analysis], leaves_out_subgroups=self._settings.leaves_out_subgroups)
         except Exception as error:  # noqa: BLE001 - users' code may raise anything
             self._errors_by_analysis[analysis] = error
             return []
@@ -309,7 +323,7 @@ class AnalysedRows:
         """Raise AnalysisError if the rows differ from those of the first answer. After a restart with other rows, the
         steps would not fit together, and two totals would differ by the sums of the rows that have changed."""
         is_late = not is_beginning
-        if (file := _digest_file(self._access)) is not None:
+        if (file := _digest_file(self._settings)) is not None:
             digests = self._own.digests()
             if not file.exists():
                 write_text(file, " ".join([*digests, _LATE] if is_late else digests))
@@ -327,10 +341,10 @@ class AnalysedRows:
             )
 
 
-def _digest_file(access: TableAccess) -> Path | None:
+def _digest_file(settings: AnalysisSettings) -> Path | None:
     """Return the file that records from which rows this study was answered; None without a state directory."""
-    splitting = access.splitting
-    study = hashlib.sha256(f"{splitting.uids[:1]}{access.declaration}{access.analyses}".encode()).hexdigest()
+    splitting = settings.splitting
+    study = hashlib.sha256(f"{splitting.uids[:1]}{settings.declaration}{settings.analyses}".encode()).hexdigest()
     return splitting.state_dir and splitting.state_dir / f"analysed-{study[:16]}.sha256"
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 from metisfl.federation.default_masks import with_default_masks
 from metisfl.federation.names import RESTORED_ANNOTATION
 from metisfl.spec import KIND, Federation
-from metisfl.spec.constraints import immutable_changes
+from metisfl.spec.checks import immutable_changes
 from metisfl_operator import names
 from metisfl_operator.api_server.kinds import OWNED_KINDS
 from metisfl_operator.api_server.kube import Kube

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 from metisfl.federation.partitions import PlanError
 from metisfl.spec import KIND, Federation, SpecError, parse_federation
-from metisfl.spec.constraints import cluster_problems, immutable_changes
+from metisfl.spec.checks import cluster_problems, immutable_changes
 from metisfl.spec.federation import MANAGER
 from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator.api_server.kube import Kube, KubeError

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from metisfl.spec import SpecError, parse_federation
-from metisfl.spec.constraints import cluster_problems
+from metisfl.spec.checks import cluster_problems
 
 COLLECTION = "/apis/metisfl.dev/v1alpha1/namespaces/default/federations"
 DRY_RUN = f"{COLLECTION}?dryRun=All"

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from metisfl.spec import SpecError, parse_federation
-from metisfl.spec.constraints import immutable_changes
+from metisfl.spec.checks import immutable_changes
 
 STRICT = "/apis/metisfl.dev/v1alpha1/namespaces/default/federations?dryRun=All&fieldValidation=Strict"
 REFUSED = (400, 422)  # by strict decoding, and by the schema or a rule

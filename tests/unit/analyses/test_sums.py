@@ -8,7 +8,7 @@ import pytest
 from metisfl.extensions.analysis import AnalysisError, Question
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.analyses import AnalysisSpec
-from metisfl.spec.constraints import immutable_changes
+from metisfl.spec.checks import immutable_changes
 from metisfl.spec.table import TableSpec
 from metisfl.wire.sums import SumError, Summands, signed_words
 from metisfl_analyses.sums import CensusOf, Sizes, Step, read_asked

@@ -5,7 +5,7 @@ import yaml
 from metisfl.api import EvaluationDocument
 from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.api.rounds import PAGE
-from metisfl_driver.local.results.upgrading import upgraded
+from metisfl_driver.local.results.record import upgraded
 from tests.support.cluster_answers import OBJECT, PROXY, SERVING, answer, federation
 from tests.support.local_runs import report_data
 from tests.support.local_samples import overfitted

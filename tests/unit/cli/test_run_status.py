@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from metisfl.api import MetricValue
-from metisfl_driver.local.results.upgrading import upgraded
+from metisfl_driver.local.results.record import upgraded
 from metisfl_driver.runs.folder_status import FolderStatus
 from tests.support.local_samples import federation_document, overfitted, record, rounds
 

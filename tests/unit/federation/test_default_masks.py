@@ -11,7 +11,7 @@ from metisfl.federation.fixed_fields import check_resumed, fixed_values
 from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import common_terms
 from metisfl.spec import SpecError, parse_federation
-from metisfl.spec.constraints import immutable_changes
+from metisfl.spec.checks import immutable_changes
 from metisfl_cli.main import main
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.preparation import prepare_run

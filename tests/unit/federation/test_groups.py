@@ -12,7 +12,7 @@ from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation, SpecError
-from metisfl.spec.aggregators import why_no_aggregators
+from metisfl.spec.checks import why_no_aggregators
 from metisfl.spec.field_table import ROWS, InGroups
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder

@@ -6,7 +6,7 @@ from typing import Any
 
 from metisfl.federation.fixed_fields import check_resumed, fixed_values
 from metisfl.spec import Federation, parse_federation
-from metisfl.spec.constraints import immutable_changes
+from metisfl.spec.checks import immutable_changes
 from metisfl_operator.resources.configmap import controller_config
 from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.groups import group_federations

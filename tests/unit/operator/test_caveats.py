@@ -28,8 +28,8 @@ from metisfl_driver.cluster import formatting
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.outcome import result_lines
+from metisfl_driver.local.results.record import upgraded
 from metisfl_driver.local.results.report import render
-from metisfl_driver.local.results.upgrading import upgraded
 from metisfl_driver.local.run import conclude
 from metisfl_driver.runs.folder_status import FolderStatus
 from metisfl_operator.reconcile.lifecycle import Lifecycle

@@ -31,7 +31,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.caveats import caveats_of
 from metisfl.display.formatting import training_time
 from metisfl.spec import Federation, SpecError, parse_federation
-from metisfl_driver.local.results.upgrading import upgraded
+from metisfl_driver.local.results.upgrading import upgraded_document, upgraded_statistics
 
 _REPORTED_PACKAGES = ("numpy", "numba", "grpcio", "torch", "scikit-learn")
 
@@ -176,6 +176,13 @@ def read_record(summary: Path) -> RunRecord:
             f"{summary} is damaged, or not the summary of a run of this or an earlier release"
         ) from error
     return upgraded(record)
+
+
+def upgraded(record: RunRecord) -> RunRecord:
+    """Return a stored summary in today's form."""
+    statistics = record.statistics and upgraded_statistics(record.statistics, record.document)
+    document = upgraded_document(record.document, record.models)
+    return record.model_copy(update={"document": document, "statistics": statistics})
 
 
 def installed_versions() -> dict[str, str]:

@@ -5,24 +5,17 @@ A result of this release stays as it is. So do the results of analyses, because 
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from metisfl.api import FederationDocument, ModelDocument, ResultDocument
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.caveats import derived_caveats
 
-if TYPE_CHECKING:
-    from metisfl_driver.local.results.record import RunRecord
 
-
-def upgraded(record: RunRecord) -> RunRecord:
-    """Return a stored summary in today's form."""
-    statistics = record.statistics
-    privacy = record.document.privacy
-    if statistics and statistics.count_error is not None and statistics.epsilon is None and privacy:
-        # Up to release 0.7.0, only the run has stored the budget.
-        statistics = statistics.model_copy(update={"epsilon": privacy.budget, "delta": privacy.delta})
-    document = upgraded_document(record.document, record.models)
-    return record.model_copy(update={"document": document, "statistics": statistics})
+def upgraded_statistics(statistics: StatisticsDocument, document: FederationDocument) -> StatisticsDocument:
+    """Return stored statistics in today's form. Up to release 0.7.0, only the run's status has their budget."""
+    if statistics.count_error is not None and statistics.epsilon is None and (privacy := document.privacy):
+        return statistics.model_copy(update={"epsilon": privacy.budget, "delta": privacy.delta})
+    return statistics
 
 
 def upgraded_document(document: FederationDocument, models: Sequence[ModelDocument] = ()) -> FederationDocument:

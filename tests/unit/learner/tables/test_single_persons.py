@@ -14,7 +14,7 @@ from metisfl.sites.policy import PolicySpec
 from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import FederationFile
-from metisfl.spec.constraints import immutable_changes
+from metisfl.spec.checks import immutable_changes
 from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.statistics import statistics_of_rows

@@ -9,7 +9,7 @@ import metisfl
 from metisfl.federation.fixed_fields import FixedFieldsError, check_resumed, fixed_values
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import parse_federation
-from metisfl.spec.constraints import immutable_changes
+from metisfl.spec.checks import immutable_changes
 from metisfl_controller.state.export import export
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store

@@ -13,8 +13,7 @@ from metisfl.faults import stop_message
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.outcome import FailedProcess, Outcome, result_lines
-from metisfl_driver.local.results.record import RunRecord
-from metisfl_driver.local.results.upgrading import upgraded
+from metisfl_driver.local.results.record import RunRecord, upgraded
 from metisfl_driver.local.run import conclude, interrupted
 from tests.support.local_samples import by_evaluators, federation_document, learner, overfitted, record, rounds
 
