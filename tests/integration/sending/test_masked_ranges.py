@@ -69,11 +69,13 @@ def sites(largest: Sequence[float]) -> Any:
     return Site
 
 
-async def run(folder: Path, site_class: Any, rounds: int, **spec: Any) -> tuple[dict[str, Any], list[np.ndarray]]:
-    """Run or continue a federation. Return its final status and all versions."""
+async def run(
+    folder: Path, site_class: Any, rounds: int, options: Sequence[dict[str, Any]] = ({}, {}, {}), **spec: Any
+) -> tuple[dict[str, Any], list[np.ndarray]]:
+    """Run or continue a federation. Return its final status and all versions. `options` are those of the sites."""
     document = federation(3, rounds, **{**MASKS, "controller": {"keepVersions": 10}, **spec})
     async with controller(folder, document, METISFL_CONTINUE_BEFORE=str(time.time())) as addresses:
-        await asyncio.gather(*(learn(addresses["grpc"], n, site_class, folder) for n in range(3)))
+        await asyncio.gather(*(learn(addresses["grpc"], n, site_class, folder, **options[n]) for n in range(3)))
         status = (await get(addresses, "/v1/federation")).json()
         versions = [await get(addresses, f"/v1/models/{n}") for n in range(status["committedRounds"] + 1)]
     return status, [load(version.content)["w"] for version in versions]
