@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-SHARES = 30
+SHARES = 50
 """A share takes about two minutes on two slow cores. Raise this number as the slow tests grow."""
 MAX_TIMEOUT = 600
 """A test with a longer timeout does not rotate, because it alone can take longer than a share."""

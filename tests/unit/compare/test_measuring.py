@@ -165,7 +165,8 @@ import time
 exit_on_sigterm()
 try:
     print("ready", flush=True)
-    time.sleep(60)
+    for _ in range(600):  # A signal that arrives just before a sleep is handled only after it.
+        time.sleep(0.1)
 finally:
     print("stopping", flush=True)
     input()
