@@ -84,7 +84,7 @@ def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
         case "evaluation":
             sums = _listed("sums for", entry.get("sums", []), "name")
             kept = " ".join(sorted(entry.get("held", {}).get("sizes", ())))
-            details = [*_fields(entry, "examples"), *_metric_details(entry), sums]
+            details = [*_fields(entry, "examples"), *_metric_details(entry), *_token_details(entry), sums]
             return "sent metrics", [*details, kept and f"kept the counts behind {kept}"]
         case "leave":
             return "left", [entry.get("reason", "").lower(), entry["message"]]
@@ -163,6 +163,14 @@ def _listed(label: str, items: list[Entry] | str, key: str) -> str:
     if not isinstance(items, str):
         items = " and ".join(item[key] for item in items)
     return f"{label} {items}" if items else ""
+
+
+def _token_details(entry: Entry) -> list[str]:
+    """Return the numbers of tokens that an evaluation has sent."""
+    tokens = entry.get("tokens", {})
+    if isinstance(tokens, str):  # too long, so only the digest was recorded
+        return [f"tokens {tokens}"]
+    return [f"tokens of {name} {count}" for name, count in sorted(tokens.items()) if int(count)]
 
 
 def _metric_details(entry: Entry) -> Iterator[str]:

@@ -677,6 +677,10 @@ class Evaluation:
     """If a metric was computed on only some of the examples, map the metric's name to the number of those examples, as
     in `{"dice": 40}`. The metric is then weighted by that number instead of `examples`."""
 
+    metric_tokens: Mapping[str, int] = field(default_factory=dict, kw_only=True)
+    """If a metric is a mean over tokens, map its name to the number of those tokens, as in `{"loss": 5120}`, or to 0 if
+    you do not know it. The controller weights the metric by these numbers if all learners send theirs."""
+
     sums: Mapping[str, Any] = field(default_factory=dict, kw_only=True)
     """The sums for metrics that are not means over examples, such as F1. Create them with `metisfl_learner.pooling`.
     The controller computes these metrics from the totals of all learners. Sums are not masked by secure aggregation."""

@@ -599,8 +599,9 @@ def test_held_out_loss_is_the_mean_over_tokens(make_context: Context, mask_zero:
     logits = embeddings[counted].astype(np.float64) @ kernel + bias
     expected = np.mean(np.log(np.exp(logits).sum(axis=1)) - logits[np.arange(len(counted)), counted])
     for size in (2, 5):
-        metrics = learner.evaluate_before_training(weights, task(batch_size=size)).metrics
-        assert metrics == pytest.approx({"loss": expected}, rel=1e-5)
+        evaluation = learner.evaluate_before_training(weights, task(batch_size=size))
+        assert evaluation.metrics == pytest.approx({"loss": expected}, rel=1e-5)
+        assert evaluation.metric_tokens == {"loss": len(counted)}
 
 
 @pytest.mark.parametrize(

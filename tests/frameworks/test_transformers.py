@@ -14,6 +14,7 @@ from transformers import (
     DataCollatorWithPadding,
 )
 
+from metisfl.metrics.pooled import values_of
 from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.transformers import TransformersLearner
 from metisfl_learner.adapters.transformers.padding import padded
@@ -95,7 +96,10 @@ def test_a_language_models_loss_is_the_mean_over_tokens(make_context, micro_batc
     model = get_peft_model(model, LoraConfig(task_type="CAUSAL_LM", fan_in_fan_out=True))
     splits = {"train": data, "test": data}
     learner = TransformersLearner(make_context(), model, splits, micro_batch_size=micro_batch_size)
-    assert learner.evaluate(learner.initial_weights()).metrics == {"loss": pytest.approx(expected)}
+    evaluation = learner.evaluate(learner.initial_weights())
+    assert evaluation.metrics == {"loss": pytest.approx(expected)}
+    assert evaluation.metric_tokens == {"loss": len(logits)}
+    assert values_of(evaluation.sums) == {"perplexity": pytest.approx(np.exp(expected), rel=1e-5)}
     result = learner.train(learner.initial_weights(), task(learning_rate=0.0))
     assert result.metrics == {"train_loss": pytest.approx(expected)}
     assert all(np.isfinite(array).all() for array in result.weights.values())

@@ -34,9 +34,9 @@ FIELDS = {
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held model "
-    "validation",
+    "validation tokens",
     "Validation": "shapes sums own events minCount hasPersons",
-    "HeldMetrics": "sizes firstSites minCount scoredVersions",
+    "HeldMetrics": "sizes firstSites minCount scoredVersions hasTokens",
     "TaskFailure": "taskId message budgetSpent refusedUpdate rangeExceeded",
     "MaskingReply": "taskId keys shares opened confirmed",
     "LearnerWarning": "reason message round member rounds withdrawn settings",

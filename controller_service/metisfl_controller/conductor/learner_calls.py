@@ -14,6 +14,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import common_terms, join_response
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.limits import MAX_DELAYED_HEARTBEATS, MAX_ERROR_CHARACTERS
@@ -245,7 +246,12 @@ class LearnerCalls:
             self.metrics.undefined.inc(len(evaluation.undefined_metrics))
         learner.evaluated_task = evaluation.task_id
 
-        report = evaluation_report(evaluation, is_masked=conductor.machine.plan.masks_metrics and not learner.evaluator)
+        source = MetricSource.EVALUATORS if learner.evaluator else MetricSource.LEARNERS
+        report = evaluation_report(
+            evaluation,
+            is_masked=conductor.machine.plan.masks_metrics and not learner.evaluator,
+            by_examples=conductor.committed.evaluations.by_examples[source],
+        )
         if learner.evaluator:
             learner.message = ""
             self._events.put(m.EvaluatorReported(learner.id, evaluation.model_version, report))

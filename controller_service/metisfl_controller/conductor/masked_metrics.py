@@ -17,6 +17,7 @@ import numpy as np
 from metisfl.api.warnings import WarningReason
 from metisfl.metrics import calibration
 from metisfl.metrics.pooled import CALIBRATION, POOLED_METRICS
+from metisfl.metrics.tokens import UNKNOWN
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.result import is_untrained
 from metisfl.secure_aggregation.roster import alias_of
@@ -208,6 +209,8 @@ class MaskedMetrics:
                 sites = {site: reports[site].examples for site in sorted(choice.sites)}
                 min_count = max(self._tables.min_count, *(offered[site].min_count for site in sites))
                 total = self._report(choice.question, metrics, sites, min_count)
+                over_tokens = {name for site in sites for name in offered[site].has_tokens} & metrics.keys()
+                total = replace(total, tokens={name: metrics[name].tokens or UNKNOWN for name in over_tokens})
                 if any(reports[site].validation for site in sites):
                     offers = [reports[site].validation or ValidationOffer() for site in sites]
                     total = replace(total, validation=combined_offer(offers))
@@ -335,8 +338,8 @@ class MaskedMetrics:
         def warn(reason: WarningReason, message: str) -> None:
             self._warnings.add(reason, message, round=question.version)
 
-        means = {name: value for name, (value, _) in metrics.items() if isinstance(value, float)}
-        exact_sums = {name: value for name, (value, _) in metrics.items() if isinstance(value, np.ndarray)}
+        means = {name: value for name, (value, *_) in metrics.items() if isinstance(value, float)}
+        exact_sums = {name: value for name, (value, *_) in metrics.items() if isinstance(value, np.ndarray)}
         sums = {}
         for name, exact in exact_sums.items():
             hide = POOLED_METRICS[name].without_small_counts

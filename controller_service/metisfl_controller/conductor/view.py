@@ -36,6 +36,7 @@ from metisfl.display.caveats import (
     mean_caveats,
     pooling_caveats,
     text_caveats,
+    token_caveats,
 )
 from metisfl.display.formatting import metric_order
 from metisfl.result import is_untrained
@@ -303,6 +304,8 @@ def _federation_document(
     if document.state.final or document.committed_rounds:
         caveats += pooling_caveats(spec)
     caveats += _mean_caveats(conductor)
+    if document.result:
+        caveats += token_caveats(document.result.metrics, document.result.evaluator_metrics)
     if document.result_version:
         _, totals = results.result_totals(document.result_version).get(MetricSource.LEARNERS, (0, {}))
         caveats += event_caveats(noisy_counts(totals))
@@ -763,7 +766,13 @@ def _values(metrics: Mapping[int, Mapping[str, Mean]], version: int | None) -> l
         return []
     return [
         MetricValue(
-            name=name, value=mean.value, version=version, examples=mean.examples, pooled=mean.pooled, error=mean.error
+            name=name,
+            value=mean.value,
+            version=version,
+            examples=mean.examples,
+            pooled=mean.pooled,
+            tokens=mean.tokens,
+            error=mean.error,
         )
         for name, mean in sorted(metrics.get(version, {}).items(), key=lambda item: metric_order(item[0]))
     ]

@@ -30,9 +30,11 @@ class EarlierResults:
     def panels(self) -> dict[int, Panel]:
         """Return the versions that have been evaluated again, each with the panel of its metrics."""
         rows = self._database.execute(
-            "SELECT version, sizes FROM earlier_results WHERE source = ? AND sizes IS NOT NULL", (self._source,)
+            "SELECT version, sizes, max(tokens) FROM earlier_results LEFT JOIN metric_tokens USING (version, source) "
+            "WHERE source = ? AND sizes IS NOT NULL GROUP BY version",
+            (self._source,),
         )
-        return {version: Panel(json.loads(sizes)) for version, sizes in rows}
+        return {version: Panel(json.loads(sizes), by_tokens=bool(tokens)) for version, sizes, tokens in rows}
 
     def add(self, version: int) -> None:
         self._database.execute(

@@ -69,12 +69,13 @@ class HistoryReader:
     def metrics(self, source: MetricSource = MetricSource.LEARNERS) -> dict[int, dict[str, Mean]]:
         """Metrics of every evaluated version, from learners or evaluators."""
         means_by_version: dict[int, dict[str, Mean]] = {}
-        for version, name, value, examples, pooled in self._database.execute(
-            "SELECT version, name, value, evaluations.examples, sums IS NOT NULL FROM evaluations "
-            "LEFT JOIN metric_totals USING (version, source, name) WHERE source = ? ORDER BY version, name",
+        for version, name, value, examples, pooled, tokens in self._database.execute(
+            "SELECT version, name, value, evaluations.examples, sums IS NOT NULL, tokens FROM evaluations "
+            "LEFT JOIN metric_totals USING (version, source, name) "
+            "LEFT JOIN metric_tokens USING (version, source, name) WHERE source = ? ORDER BY version, name",
             (source,),
         ):
-            means_by_version.setdefault(version, {})[name] = Mean(value, examples, bool(pooled))
+            means_by_version.setdefault(version, {})[name] = Mean(value, examples, bool(pooled), tokens=tokens)
         for version, means in self._private_metrics(source, range(sys.maxsize)).items():
             means_by_version.setdefault(version, {}).update(means)
         return means_by_version

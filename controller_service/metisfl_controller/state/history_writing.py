@@ -90,7 +90,7 @@ def insert_reports(database: sqlite3.Connection, version: int, reports: Mapping[
 
 def delete_metrics(database: sqlite3.Connection, version: int, source: MetricSource, sites: Iterable[str]) -> None:
     """Delete a version's metrics from one source, and the own metrics of the `sites` behind them."""
-    for table in ("metric_totals", "evaluations"):
+    for table in ("metric_totals", "metric_tokens", "evaluations"):
         database.execute(f"DELETE FROM {table} WHERE version = ? AND source = ?", (version, source))
     database.executemany(
         "DELETE FROM learner_evaluations WHERE version = ? AND learner = ?", [(version, site) for site in sites]
@@ -106,9 +106,14 @@ def insert_metrics(
     conclusive: bool,
 ) -> None:
     """Insert a version's metrics. They replace earlier values of the same metrics from the same source."""
+    for table in ("metric_totals", "metric_tokens"):
+        database.executemany(
+            f"DELETE FROM {table} WHERE version = ? AND source = ? AND name = ?",
+            [(version, source, name) for name in {*means, *totals}],
+        )
     database.executemany(
-        "DELETE FROM metric_totals WHERE version = ? AND source = ? AND name = ?",
-        [(version, source, name) for name in {*means, *totals}],
+        "INSERT INTO metric_tokens (version, source, name, tokens) VALUES (?, ?, ?, ?)",
+        [(version, source, name, mean.tokens) for name, mean in means.items() if mean.tokens is not None],
     )
     database.executemany(
         "INSERT INTO metric_totals (version, source, name, sums, examples) VALUES (?, ?, ?, ?, ?)",

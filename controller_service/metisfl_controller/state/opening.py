@@ -44,6 +44,7 @@ _VERSION_COLUMNS = {
     "votes": "version",
     "earlier_results": "version",
     "metric_totals": "version",
+    "metric_tokens": "version",
     "metric_details": "version",
     "validations": "version",
     "learner_evaluations": "version",

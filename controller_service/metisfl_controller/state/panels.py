@@ -10,7 +10,14 @@ from metisfl_controller.rounds.values.panels import Comparison, Panel
 
 def write_panel(database: sqlite3.Connection, version: int, source: MetricSource, panel: Panel) -> None:
     """Add or replace a version's panel, in the caller's transaction."""
-    text = json.dumps({"sizes": dict(panel.sizes), "isSample": panel.is_sample, "gone": sorted(panel.gone)})
+    text = json.dumps(
+        {
+            "sizes": dict(panel.sizes),
+            "isSample": panel.is_sample,
+            "gone": sorted(panel.gone),
+            "byTokens": panel.by_tokens,
+        }
+    )
     database.execute("INSERT OR REPLACE INTO panels (version, source, panel) VALUES (?, ?, ?)", (version, source, text))
 
 
@@ -94,4 +101,4 @@ def _first_panel(database: sqlite3.Connection, source: MetricSource) -> Panel:
 @lru_cache(maxsize=16)
 def _parse(text: str) -> Panel:
     stored = json.loads(text)
-    return Panel(stored["sizes"], stored["isSample"], frozenset(stored["gone"]))
+    return Panel(stored["sizes"], stored["isSample"], frozenset(stored["gone"]), stored.get("byTokens", False))

@@ -210,6 +210,15 @@ CREATE TABLE IF NOT EXISTS metric_totals (
   PRIMARY KEY (version, source, name)
 );
 
+-- The metrics in `evaluations` that are means over tokens. `tokens` is 0 if the sites are weighted by their examples.
+CREATE TABLE IF NOT EXISTS metric_tokens (
+  version INTEGER NOT NULL REFERENCES versions (version),
+  source  TEXT NOT NULL,
+  name    TEXT NOT NULL,
+  tokens  INTEGER NOT NULL,
+  PRIMARY KEY (version, source, name)
+);
+
 -- The metrics whose counts sites have kept back, as JSON: see `state/metric_details.py`.
 CREATE TABLE IF NOT EXISTS metric_details (
   version INTEGER NOT NULL REFERENCES versions (version),

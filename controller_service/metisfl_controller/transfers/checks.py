@@ -115,9 +115,12 @@ def check_evaluation(evaluation: pb.Evaluation) -> None:
     """Check that an evaluation's examples, metrics and sums can be used and displayed. Raises UploadError otherwise."""
     if evaluation.examples > MAX_COUNT:
         raise UploadError(f"{evaluation.examples} held-out examples, at most {MAX_COUNT} are allowed")
+    if max(evaluation.tokens.values(), default=0) > MAX_COUNT:
+        raise UploadError(f"{max(evaluation.tokens.values())} held-out tokens, at most {MAX_COUNT} are allowed")
     if evaluation.model and not re.fullmatch(MODEL_NAME, evaluation.model):
         raise UploadError(f"{evaluation.model[:80]!r} is not the name of a model")
     check_metrics(evaluation.metrics, [*evaluation.undefined_metrics, *evaluation.held.sizes])
+    check_metrics([], [*evaluation.tokens, *evaluation.held.has_tokens])
     if max(evaluation.held.sizes.values(), default=0) > MAX_SUMS:
         raise UploadError(f"a metric has more than {MAX_SUMS} sums")
     if evaluation.HasField("validation"):

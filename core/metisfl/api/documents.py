@@ -85,7 +85,12 @@ class MetricValue(_Document):
     version: int = Field(description="The model version it belongs to")
     examples: int = Field(description="Held-out examples behind it")
     pooled: bool = Field(
-        default=False, description="Computed from the totals of all sites; otherwise their example-weighted mean"
+        default=False, description="Computed from the totals of all sites; otherwise their weighted mean"
+    )
+    tokens: int | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="For a mean over tokens: their number, or 0 if the sites are weighted by their examples instead",
     )
     error: float | None = Field(
         default=None, exclude_if=_is_unset, description="Private metrics: the standard error that noise causes"

@@ -60,12 +60,15 @@ _MetricExamples = Annotated[
 
 
 class EvaluationSummary(_Document):
-    """Example-weighted means over the learners, and the totals of their sums."""
+    """Weighted means over the learners, and the totals of their sums."""
 
     examples: int
     metrics: dict[str, float]
     sums: dict[str, list[list[float]]] = Field(default={}, description="For each pooled metric, as a list of rows")
     metric_examples: _MetricExamples = {}
+    metric_tokens: dict[str, int] = Field(
+        default={}, description="Tokens behind each mean over tokens, or 0 if it is weighted by examples"
+    )
 
 
 class TrainingSummary(_Document):

@@ -7,11 +7,13 @@ on, also those of a kind that they do not know. So a new caveat only needs a kin
 from collections.abc import Iterable, Sequence, Set
 from enum import StrEnum
 
-from metisfl.api.documents import BestVersion, Caveat, FederationDocument, WarningDocument
+from metisfl.api.documents import BestVersion, Caveat, FederationDocument, MetricValue, WarningDocument
+from metisfl.display.formatting import evaluators_name
 from metisfl.display.rows import examples_today
 from metisfl.faults import NAMES, Fault
 from metisfl.metrics.pooled import CELL_METRICS
 from metisfl.metrics.private import NoisyCounts
+from metisfl.metrics.tokens import UNKNOWN
 from metisfl.spec import FederationSpec
 from metisfl.spec.table import TableSpec
 from metisfl.spec.termination import MetricSource
@@ -29,6 +31,7 @@ class CaveatKind(StrEnum):
     POOLED_VALUES = "PooledValues"
     MEAN_OF_SITES = "MeanOfSites"
     MEAN_OF_EVALUATORS = "MeanOfEvaluators"
+    WEIGHTED_BY_EXAMPLES = "WeightedByExamples"
     ACCEPTED_FAULTS = "AcceptedFaults"
     MISCOUNTED_EVENTS = "MiscountedEvents"
 
@@ -164,6 +167,20 @@ def mean_caveats(names: Set[str], problem: str, source: MetricSource) -> list[Ca
     cause = "Sites send the counts behind these only in a masked total, unless they allow metricDetails"
     text = f"{'; '.join(effects)}. {cause}, and {problem or 'that is taken only when a run completes'}"
     return [Caveat(kind=CaveatKind.MEAN_OF_EVALUATORS if is_of_evaluators else CaveatKind.MEAN_OF_SITES, text=text)]
+
+
+def token_caveats(metrics: Iterable[MetricValue], evaluator_metrics: Iterable[MetricValue]) -> list[Caveat]:
+    """Return the caveat of a result whose means over tokens are weighted by the sites' examples."""
+    names = [metric.name for metric in metrics if metric.tokens == UNKNOWN]
+    names += [evaluators_name(metric.name) for metric in evaluator_metrics if metric.tokens == UNKNOWN]
+    if not names:
+        return []
+    text = (
+        f"{listed(names)}: not the mean over all held-out tokens, because the sites are weighted by their examples. A "
+        "study keeps that weighting once a site has sent no number of tokens. Release 0.11.0 sends none, and nor does "
+        "a site with --no-sums, or whose policy lists metrics without perplexity"
+    )
+    return [Caveat(kind=CaveatKind.WEIGHTED_BY_EXAMPLES, text=text)]
 
 
 def event_caveats(counts: NoisyCounts | None) -> list[Caveat]:

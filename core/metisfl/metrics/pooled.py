@@ -23,6 +23,7 @@ CALIBRATION = "calibration"
 C_INDEX = "c_index"
 CONFUSION_MATRIX = "confusion_matrix"
 DICE = "dice"
+PERPLEXITY = "perplexity"
 MAX_SUMS = 16_384
 """Maximum number of values for one metric: 128 classes in a confusion matrix, 8 for the AUC, and 5,461 for precision,
 recall or F1."""
@@ -149,13 +150,13 @@ POOLED_METRICS: Mapping[str, PooledMetric] = {
     "rmse": PooledMetric(2, _rmse),
     "r2": PooledMetric(4, _r2, _add_moments, signed_rows=(2,), mean_rows=(2,)),
     # Rows: tokens, and their cross-entropy in nats.
-    "perplexity": PooledMetric(2, _perplexity),
+    PERPLEXITY: PooledMetric(2, _perplexity),
     # Rows: counts with noise, and its variance. Only a site's gate makes these, see `metisfl.metrics.private`.
     NOISY_COUNTS: PooledMetric(2, None, signed_rows=(0,)),
 }
 
 
-DETAILED_METRICS = frozenset(POOLED_METRICS) - {"rmse", "perplexity", C_INDEX, NOISY_COUNTS}
+DETAILED_METRICS = frozenset(POOLED_METRICS) - {"rmse", PERPLEXITY, C_INDEX, NOISY_COUNTS}
 """The metrics whose sums say more than a value and its weight, and have no noise. A site sends them only in a masked
 total, unless it permits more."""
 

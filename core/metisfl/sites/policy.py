@@ -174,7 +174,8 @@ class PolicySpec(SpecModel):
 
     metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
     """Metrics that may be sent, so `[]` withholds all. The controller can read them, even if updates are masked. An
-    analysis with `performance` or `validation` needs `auc` and `calibration`."""
+    analysis with `performance` or `validation` needs `auc` and `calibration`. The number of held-out tokens, by which
+    a language model's loss is weighted, needs `perplexity`."""
 
     metric_details: bool | None = None
     """Whether histograms of scores, counts of classes, and precision, recall and F1 may leave without masks, as far as

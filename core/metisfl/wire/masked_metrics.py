@@ -15,6 +15,7 @@ from typing import NamedTuple
 import numpy as np
 
 from metisfl.metrics.pooled import AUC, CONFUSION_MATRIX, Sums, sums_of
+from metisfl.metrics.tokens import UNKNOWN
 from metisfl.wire.sums import PIECE_BITS, Shape, Summands
 
 MEAN = 0
@@ -46,6 +47,8 @@ class Measured(NamedTuple):
 
     value: float | Sums
     examples: int
+    tokens: int | None = None
+    """For a mean over tokens: their number, or UNKNOWN."""
 
     @property
     def size(self) -> int:
@@ -60,13 +63,17 @@ class MetricsQuestion:
     sites: Sequence[str]
     sizes: Mapping[str, int]
     """The number of each metric's sums, or MEAN, in the order of the sum."""
+    by_tokens: Sequence[str] = ()
+    """The means that are weighted by tokens instead of examples. Their numbers of tokens are part of the sum."""
 
     @classmethod
     def from_json(cls, text: str) -> MetricsQuestion:
         """The inverse of `to_json`. Raises ValueError."""
         match json.loads(text):
-            case {"version": int(version), "sites": list(sites), "sizes": dict(sizes)}:
-                return cls(version, sorted(map(str, sites)), sizes)
+            case {"version": int(version), "sites": list(sites), "sizes": dict(sizes), **others}:
+                by_tokens = others.get("by_tokens", [])
+                if isinstance(by_tokens, list):
+                    return cls(version, sorted(map(str, sites)), sizes, tuple(by_tokens))
         raise ValueError("this is not a query for metrics")
 
     def to_json(self) -> str:
@@ -76,6 +83,7 @@ class MetricsQuestion:
     def shape(self) -> Shape:
         counts = sum(size for name, size in self.sizes.items() if _is_counted(name, size))
         numbers = sum(size or 1 for name, size in self.sizes.items() if not _is_counted(name, size))
+        numbers += sum(name in self.by_tokens for name in self.sizes)
         # Each metric also has its number of examples, and the number of sites at which it is undefined.
         return Shape(wide=numbers + 2 * len(self.sizes), counts=len(_UNITS) * counts)
 
@@ -87,17 +95,23 @@ class MetricsQuestion:
             if name not in metrics or metrics[name].size != size:
                 raise ValueError(f"this learner has not offered the metric {name!r:.80} in this form")
             values = np.ravel(metrics[name].value)
-            weight = metrics[name].examples
+            examples = weight = metrics[name].examples
+            tokens = []
+            if name in self.by_tokens:
+                weight = metrics[name].tokens or UNKNOWN
+                if size != MEAN or weight == UNKNOWN:
+                    raise ValueError(f"this learner has not offered the number of tokens behind {name!r:.80}")
+                tokens = [weight]
 
             if _is_counted(name, size):
-                wide += [0, weight]
+                wide += [0, examples]
                 counts += [values // _BASE, values // 1 % _BASE, np.rint(values % 1 * _BASE)]
             elif (np.abs(values) < _LARGEST).all():
                 numbers = [Fraction(values[0]) * weight] if size == MEAN else _additive(name, values)
-                wide += [0, weight, *(round(number * _ONE) for number in numbers)]
+                wide += [0, examples, *tokens, *(round(number * _ONE) for number in numbers)]
             else:
                 # With zeros, the total would be that of the other sites, which may be a single one.
-                wide += [1, *(secrets.randbits(_RANDOM_BITS) for _ in range(1 + len(values)))]
+                wide += [1, *(secrets.randbits(_RANDOM_BITS) for _ in range(1 + len(tokens) + len(values)))]
         return Summands(tuple(wide), np.concatenate(counts).astype(np.int64))
 
     def read(self, total: Summands) -> dict[str, Measured]:
@@ -110,14 +124,15 @@ class MetricsQuestion:
         metrics = {}
         for name, size in self.sizes.items():
             undefined_sites, examples = next(wide), next(wide)
+            tokens = next(wide) if name in self.by_tokens else None
             if _is_counted(name, size):
                 words, counts = np.split(counts, [len(_UNITS) * size])
                 metrics[name] = Measured(sums_of(name, (words.reshape(-1, size) * _UNITS).sum(axis=0)), examples)
                 continue
             numbers = [Fraction(next(wide), _ONE) for _ in range(size or 1)]
             if not undefined_sites and examples > 0:
-                value = float(numbers[0] / examples) if size == MEAN else _from_additive(name, numbers)
-                metrics[name] = Measured(value, examples)
+                value = float(numbers[0] / (tokens or examples)) if size == MEAN else _from_additive(name, numbers)
+                metrics[name] = Measured(value, examples, tokens)
         return metrics
 
 

@@ -191,4 +191,10 @@ class Aggregator(Learner):
         """Return the metrics of the group's round as an Evaluation, which has no metrics if the round has none."""
         if (means := group_round.evaluation) is None:
             return Evaluation(max(1, self.test_examples), {})
-        return Evaluation(means.examples, means.metrics, metric_examples=means.metric_examples, sums=means.sums)
+        return Evaluation(
+            means.examples,
+            means.metrics,
+            metric_examples=means.metric_examples,
+            metric_tokens=means.metric_tokens,
+            sums=means.sums,
+        )

@@ -32,8 +32,9 @@ from metisfl.disclosure.persons import least_rows
 from metisfl.faults import Warn
 from metisfl.logs import ContextLogger
 from metisfl.metrics import calibration
-from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
+from metisfl.metrics.pooled import AUC, CALIBRATION, PERPLEXITY, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS, as_squared_errors
+from metisfl.metrics.tokens import UNKNOWN
 from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
@@ -605,6 +606,7 @@ class Gate:
         if not (self.rules.metric_details or self.masks_metrics):
             self._keep_details(evaluation, persons, model_digest)
 
+        self._withhold_tokens(evaluation)
         self._hide_small_counts(evaluation, warn, persons)
         if protected and any(sums.name == AUC for sums in evaluation.sums):
             message = "the histograms behind auc have neither masks nor noise, and nearly list a small site's labels"
@@ -647,7 +649,23 @@ class Gate:
         self.rules.policy.drop_metrics(evaluation, warn, masked=True)
         if not self.rules.share_sums:
             del evaluation.sums[:]
+        self._withhold_tokens(evaluation, masked=True)
         evaluation.CopyFrom(self.totals.hold(evaluation, self._min_count, model_digest))
+
+    def _withhold_tokens(self, evaluation: pb.Evaluation, *, masked: bool = False) -> None:
+        """Keep only the numbers of tokens whose metrics leave, and only if the sums of perplexity may leave too.
+
+        Those sums have the same number, so a policy allows nothing new.
+        """
+        is_allowed = self.rules.share_sums and self.rules.policy.allows_metric(PERPLEXITY, masked=masked)
+        released = {metric.name for metric in evaluation.metrics}
+        if masked:  # A total does not show at which site a metric is undefined.
+            released.update(evaluation.undefined_metrics)
+        for name in list(evaluation.tokens):
+            if name not in released:
+                del evaluation.tokens[name]
+            elif not is_allowed:
+                evaluation.tokens[name] = UNKNOWN
 
     def _keep_details(
         self, evaluation: pb.Evaluation, persons: NDArray[np.int64] | None, model_digest: Callable[[], str]

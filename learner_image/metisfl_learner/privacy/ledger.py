@@ -147,7 +147,7 @@ class Ledger:
         if isinstance(question, ValidationQuestion):
             names = ["intervals" if MOMENTS in question.shapes else "subgroups"]
         else:
-            names = list(question.sizes)
+            names = [*question.sizes, *(f"tokens of {name}" for name in question.by_tokens)]
         self.write("total", modelVersion=question.version, names=names, sites=len(question.sites))
 
     def vote(self, question: VoteQuestion) -> None:

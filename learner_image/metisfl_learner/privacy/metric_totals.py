@@ -22,6 +22,7 @@ from numpy.typing import NDArray
 
 from metisfl.host.files import write_private
 from metisfl.metrics.pooled import sums_of
+from metisfl.metrics.tokens import UNKNOWN
 from metisfl.metrics.validation import parse_shapes, unpacked
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.roster import alias_of
@@ -84,9 +85,12 @@ def sizes_of(evaluation: pb.Evaluation) -> dict[str, int]:
 
 def _measured(evaluation: pb.Evaluation) -> dict[str, Measured]:
     examples = evaluation.examples
-    metrics = dict.fromkeys(evaluation.undefined_metrics, Measured(math.nan, examples))
+    tokens = evaluation.tokens
+    metrics = {name: Measured(math.nan, examples, tokens.get(name)) for name in evaluation.undefined_metrics}
     for metric in evaluation.metrics:
-        metrics[metric.name] = Measured(metric.value, min(metric.examples or examples, examples))
+        metrics[metric.name] = Measured(
+            metric.value, min(metric.examples or examples, examples), tokens.get(metric.name)
+        )
     for sums in evaluation.sums:
         metrics[sums.name] = Measured(sums_of(sums.name, sums.values), min(sums.examples or examples, examples))
     return metrics
@@ -145,6 +149,7 @@ class MetricTotals:
         with fatal_if_unusable():
             self._remember_model(model_digest, version)
         held = pb.HeldMetrics(sizes=sizes, first_sites=self._record.own_sites, min_count=min_count)
+        held.has_tokens.update({name: tokens != UNKNOWN for name, tokens in evaluation.tokens.items()})
         if self._may_vote and sizes:
             self._scores.add(evaluation)
             held.scored_versions.extend(self._scores.comparable(version))

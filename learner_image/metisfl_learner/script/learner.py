@@ -222,7 +222,7 @@ class ScriptLearner(Learner):
         replies = self._ask({"kind": "evaluate"}, weights, "in an evaluation", progress)
         replies = [{name: value for name, value in reply.items() if name != "state"} for reply in replies]
         result = site_evaluation(replies, self.test_examples, self.context.warn)
-        if not result.get("metric_examples"):
+        if not (result.get("metric_examples") or result.get("metric_tokens")):
             result["metrics"] = metric_names(result["metrics"])
         return Evaluation(result.pop("examples", self.test_examples), **result)
 

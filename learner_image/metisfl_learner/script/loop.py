@@ -430,6 +430,10 @@ def _evaluation(result: Mapping[str, Any] | Evaluation) -> Message:
         "examples": _checked_count("the examples of an Evaluation", result.examples, least=1),
         "metrics": _numbers(result.metrics),
         "metric_examples": {name: int(examples) for name, examples in result.metric_examples.items()},
+        "metric_tokens": {
+            name: _checked_count("the tokens of a metric", tokens, least=0)
+            for name, tokens in result.metric_tokens.items()
+        },
         "sums": {name: np.asarray(sums).tolist() for name, sums in result.sums.items()},
     }
 

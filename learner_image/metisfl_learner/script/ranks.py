@@ -1,5 +1,6 @@
 """Combines the metrics of a script's ranks into those of its site."""
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 
@@ -7,6 +8,7 @@ import numpy as np
 
 from metisfl.faults import Warn
 from metisfl.metrics.pooled import POOLED_METRICS
+from metisfl.metrics.tokens import total_tokens
 from metisfl.text import listed
 from metisfl_learner.adapters.common import ExampleMeans, is_undefined
 from metisfl_learner.script.exchange import Message
@@ -54,7 +56,8 @@ def _differing_metrics(replies: Sequence[Message]) -> list[str]:
 
 
 def _combined(parts: Sequence[Message]) -> Message:
-    """Merge the evaluations of several ranks: average their metrics by examples, and add up their pooled sums."""
+    """Merge the ranks' evaluations: average their metrics by examples or tokens, and add up their pooled sums."""
+    tokens = total_tokens([(_measured(part), part["metric_tokens"]) for part in parts])
     means = ExampleMeans()
     counts = Counter[str]()
     undefined = {}
@@ -62,10 +65,10 @@ def _combined(parts: Sequence[Message]) -> Message:
     for part in parts:
         for name, value in part["metrics"].items():
             count = part["metric_examples"].get(name, part["examples"])
-            if count and is_undefined(name, value):
+            if _has_no_tokens(part, name) or (count and is_undefined(name, value)):
                 undefined[name] = value
             elif count:
-                means.add({name: value}, count)
+                means.add({name: value}, part["metric_tokens"][name] if tokens.get(name) else count)
                 counts[name] += count
         for name, values in part["sums"].items():
             add = POOLED_METRICS[name].add if name in POOLED_METRICS else np.add
@@ -79,5 +82,17 @@ def _combined(parts: Sequence[Message]) -> Message:
         "examples": examples,
         "metrics": undefined | means.result(),
         "metric_examples": metric_examples,
+        "metric_tokens": tokens,
         "sums": sums,
     }
+
+
+def _measured(part: Message) -> set[str]:
+    """Return the metrics to which a rank contributes."""
+    metrics = part["metrics"].items()
+    return {name for name, value in metrics if not (_has_no_tokens(part, name) or is_undefined(name, value))}
+
+
+def _has_no_tokens(part: Message, name: str) -> bool:
+    """Return whether a rank's metric is a mean over no tokens, whose NaN does not show that the model has diverged."""
+    return part["metric_tokens"].get(name) == 0 and math.isnan(part["metrics"][name])

@@ -1,5 +1,7 @@
 """Makes sure that the result of a training with differential privacy contains nothing that the noise does not cover."""
 
+import math
+
 import numpy as np
 
 from metisfl.metrics.pooled import scaled_sums
@@ -74,6 +76,8 @@ def count_persons(evaluation: pb.Evaluation, persons: int) -> None:
     for figure in figures:
         if figure.examples:
             figure.examples = max(1, round(figure.examples * factor))
+    for name, tokens in dict(evaluation.tokens).items():
+        evaluation.tokens[name] = math.ceil(tokens * factor)
 
 
 def restrict(report: pb.TrainingReport, task: TrainingTask, result: TrainingResult) -> None:

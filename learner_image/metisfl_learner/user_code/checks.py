@@ -248,7 +248,21 @@ def evaluation(result: Evaluation, task_id: str, version: int) -> pb.Evaluation:
         metrics=values,
         undefined_metrics=undefined,
         sums=[metric_sums for metric_sums in sums if metric_sums.name not in undefined],
+        tokens=_tokens(result),
     )
+
+
+def _tokens(result: Evaluation) -> dict[str, int]:
+    """Check and return the numbers of tokens behind an evaluation's metrics. Raises LearnerError."""
+    if not isinstance(result.metric_tokens, Mapping):
+        kind = type(result.metric_tokens).__name__
+        raise LearnerError(f"evaluate() returned metric_tokens of type {kind}; expected names of metrics to numbers")
+    tokens = {}
+    for name, count in result.metric_tokens.items():
+        if name not in result.metrics:
+            raise LearnerError(f"evaluate() returned metric_tokens for {name!r}, which is not among its metrics")
+        tokens[name] = _count("evaluate()", f"metric_tokens['{name}']", count, minimum=0)
+    return tokens
 
 
 def own_metrics(message: pb.Evaluation) -> dict[str, float]:

@@ -130,10 +130,10 @@ function statusText({ federation, learners, isDisconnected, final }) {
 function showFigures(state) {
   const { federation, run, members, final, learners, isLive, hasRounds, result } = state;
   const { metrics = [], evaluatorMetrics = [] } = state.measured;
-  const metric = (label, { value, error, version, pooled, lower, upper }, coverage = "") => {
+  const metric = (label, { value, error, version, pooled, tokens, lower, upper }, coverage = "") => {
     const text = (each) => (lower === undefined ? number(each) : supported(each, { lower, upper }));
     const interval = lower === undefined ? "" : `, 95 % CI ${text(lower)} to ${text(upper)}`;
-    return { label, value: `${text(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}${interval}${coverage}` };
+    return { label, value: `${text(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : `mean over ${tokens ? "tokens" : "sites"}`}${interval}${coverage}` };
   };
   const coverage = new Coverage(state);
   const figures = [

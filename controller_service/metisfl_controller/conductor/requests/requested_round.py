@@ -157,6 +157,7 @@ def _evaluation_summary(metrics: Mapping[str, Mean], totals: Mapping[str, Total]
         metrics=_values(means),
         sums={name: total.sums.tolist() for name, total in totals.items()},
         metric_examples=_partial_example_counts(means, examples) | _partial_example_counts(totals, examples),
+        metric_tokens={name: mean.tokens for name, mean in means.items() if mean.tokens is not None},
     )
 
 

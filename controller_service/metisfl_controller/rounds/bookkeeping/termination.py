@@ -104,7 +104,7 @@ class Termination:
         """Return the panel of a version for which learners have sent these reports."""
         plan = self._plan
         if plan.evaluates_a_sample or self.learners_take_turns:
-            return Panel(plan.group_sizes or {}, is_sample=True)
+            return Panel.of_sample(reports, plan.group_sizes or {})
         gone = {name for name in self._evaluating_learners if name in plan.departed or not plan.is_member(name)}
         return Panel.of(reports, frozenset(gone))
 

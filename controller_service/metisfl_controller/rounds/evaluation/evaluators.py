@@ -1,7 +1,7 @@
 """Evaluators: learners of groups with role Evaluator, which evaluate committed versions and do nothing else.
 
 No round waits for them. If an evaluator is busy when newer versions are committed, it gets the newest one afterwards,
-and the versions that it has missed are reported. The metrics of a version are example-weighted means over the
+and the versions that it has missed are reported. The metrics of a version are weighted means over the
 evaluators that have reported so far. They are conclusive when no evaluator is working on it any more.
 """
 

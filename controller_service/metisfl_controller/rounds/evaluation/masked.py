@@ -102,7 +102,8 @@ def choose_total(
         choice.gaps[""] = f"there is no total of {listed(partial_names)}, which not all sites allow and report alike"
 
     if sizes:
-        choice.question = MetricsQuestion(version, sorted(first_sites), sizes)
+        by_tokens = tuple(name for name in sizes if all(offered[site].has_tokens.get(name) for site in sites))
+        choice.question = MetricsQuestion(version, sorted(first_sites), sizes, by_tokens)
     return choice
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from metisfl.metrics.calibration import AT_MOST, TOLERANCE
 from metisfl.metrics.pooled import CALIBRATION, CELL_METRICS, POOLED_METRICS, Sums, total_of, values_of
 from metisfl.metrics.private import NOISY_COUNTS, NoisyCounts
+from metisfl.metrics.tokens import UNKNOWN, total_tokens
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.rounds.values.validation import ValidationOffer
@@ -20,6 +21,7 @@ class OfferedMetrics:
     first_sites: frozenset[str] = frozenset()
     min_count: int = 1
     scored_versions: frozenset[int] = frozenset()
+    has_tokens: Mapping[str, bool] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -36,6 +38,9 @@ class EvaluationReport:
 
     metric_examples: Mapping[str, int] = field(default_factory=dict)
     """The weights of metrics that cover only some of the examples, such as those of a part of a group."""
+
+    tokens: Mapping[str, int] = field(default_factory=dict)
+    """The number of tokens behind each mean over tokens, or UNKNOWN. It is never stored for a single learner."""
 
     sums: Mapping[str, Sums] = field(default_factory=dict)
     """The sums behind pooled metrics, by name. They are never stored for a single learner."""
@@ -69,13 +74,15 @@ class EvaluationReport:
 
 @dataclass(frozen=True)
 class Mean:
-    """A metric over several learners, with the number of examples: an example-weighted mean, unless it is pooled."""
+    """A metric over several learners, with the number of examples: a weighted mean, unless it is pooled."""
 
     value: float
     examples: int
     pooled: bool = False
     error: float | None = None
     """The standard error of a private metric."""
+    tokens: int | None = None
+    """For a mean over tokens: their number, or UNKNOWN if the learners are weighted by their examples."""
 
 
 @dataclass(frozen=True)
@@ -148,7 +155,11 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
     totals_by_name = totals(reports)
     pooled_values = values_of({name: total.sums for name, total in totals_by_name.items()})
 
-    means = {name: mean for name, mean in weighted_means(reports).items() if name not in pooled_names}
+    means = weighted_means(reports)
+    for name, tokens in tokens_of(reports).items():
+        value = means[name].value if tokens == UNKNOWN else _mean_over_tokens(reports, name)
+        means[name] = replace(means[name], value=value, tokens=tokens)
+    means = {name: mean for name, mean in means.items() if name not in pooled_names}
     means |= {name: Mean(value, totals_by_name[name].examples, pooled=True) for name, value in pooled_values.items()}
 
     # If learners report bounds of their calibration errors, the federation's error is a bound, too.
@@ -156,6 +167,22 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
         means[AT_MOST] = _calibration_bound(reports)
         means[CALIBRATION] = replace(means[AT_MOST], pooled=True)  # An aggregator sends its sums instead.
     return means | private_means(totals_by_name)
+
+
+def tokens_of(reports: Iterable[EvaluationReport]) -> dict[str, int]:
+    """Return the total number of tokens behind each mean over tokens, or UNKNOWN unless all reports give theirs."""
+    return total_tokens([(report.metrics, report.tokens) for report in reports if report.examples > 0])
+
+
+def _mean_over_tokens(reports: Iterable[EvaluationReport], name: str) -> float:
+    """Return Σ tokens · value / Σ tokens of a metric, for which all reports give their number of tokens."""
+    mean = 0.0
+    tokens = 0
+    for report in reports:
+        if report.examples > 0 and name in report.metrics:
+            tokens += report.tokens[name]
+            mean = _interpolate(mean, report.metrics[name], report.tokens[name] / tokens)
+    return mean
 
 
 def _calibration_bound(reports: Iterable[EvaluationReport]) -> Mean:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from metisfl_controller.rounds.values.evaluation import EvaluationReport
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, tokens_of
 
 LASTING_ABSENCE = 3
 """The number of consecutive evaluations that a site has to miss before versions are compared without it."""
@@ -22,6 +22,9 @@ class Panel:
     gone: frozenset[str] = frozenset()
     """The sites that have evaluated earlier versions, and have been removed or have left for good."""
 
+    by_tokens: bool = False
+    """Whether the sites are weighted by their tokens in some metric."""
+
     @classmethod
     def of(cls, reports: Mapping[str, EvaluationReport], gone: frozenset[str] = frozenset()) -> Panel:
         """Return the panel of the sites whose reports have metrics."""
@@ -29,7 +32,17 @@ class Panel:
         for name, report in reports.items():
             if report.metrics or report.sums:
                 sizes |= report.sites or {name: report.examples}
-        return cls({name: examples for name, examples in sizes.items() if examples > 0}, gone=gone - sizes.keys())
+        evaluated = {name: examples for name, examples in sizes.items() if examples > 0}
+        return cls(evaluated, gone=gone - sizes.keys(), by_tokens=_is_by_tokens(reports))
+
+    @classmethod
+    def of_sample(cls, reports: Mapping[str, EvaluationReport], group_sizes: Mapping[str, int]) -> Panel:
+        """Return the panel of learners that are a sample of groups with these sizes."""
+        return cls(group_sizes, is_sample=True, by_tokens=_is_by_tokens(reports))
+
+
+def _is_by_tokens(reports: Mapping[str, EvaluationReport]) -> bool:
+    return any(tokens_of(reports.values()).values())
 
 
 type _Sizes = frozenset[tuple[str, int]]
@@ -43,6 +56,7 @@ class _Period:
     full: _Sizes
     """The largest size of each site that is not gone."""
 
+    by_tokens: bool = False
     versions: list[int] = field(default_factory=list)
     sizes: list[_Sizes] = field(default_factory=list)
     """The panel of each of `versions`."""
@@ -55,7 +69,8 @@ class Comparison:
     """Finds the comparable versions among those that one source has evaluated.
 
     The comparison begins again when a site evaluates for the first time or on more examples, or is gone. Fewer examples
-    count as an absence, because an aggregator reports those of its learners that are present.
+    count as an absence, because an aggregator reports those of its learners that are present. It also begins again when
+    the sites are weighted differently.
 
     No method takes longer as the run grows. The sequences of versions that they return grow with `add`.
     """
@@ -75,8 +90,8 @@ class Comparison:
         sizes = frozenset(panel.sizes.items())
         staying = [(name, size) for name, size in period.full if name not in panel.gone]
         full = _largest([staying, sizes])
-        if full != period.full:
-            period = _Period(full)
+        if full != period.full or panel.by_tokens != period.by_tokens:
+            period = _Period(full, panel.by_tokens)
             self._periods.append(period)
         period.versions.append(version)
         period.sizes.append(period.full if sizes == period.full else sizes)  # Most versions share one object.
@@ -109,6 +124,8 @@ class Comparison:
     def accepts(self, panel: Panel) -> bool:
         """Return whether metrics of this panel can be compared with those of `versions`."""
         period = self._periods[-1]
+        if panel.by_tokens != period.by_tokens:
+            return False
         alike = period.evaluated_by.get(frozenset(panel.sizes.items()))
         compared = self.versions()
         return bool(alike) and (compared is alike or compared is period.versions)

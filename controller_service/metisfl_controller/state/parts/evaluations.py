@@ -1,5 +1,7 @@
 """The metrics of all evaluated versions."""
 
+from collections.abc import Mapping
+
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.messages import RecordMetrics
@@ -27,6 +29,9 @@ class Evaluations:
         """The versions that each evaluator has evaluated, each with the number of its examples."""
         self.observed: list[Observed] = []
         """Conclusive metrics that earlier controllers recorded, except for their last version."""
+        self.by_examples: dict[MetricSource, set[str]] = {source: set() for source in MetricSource}
+        """The metrics that some version has without a number of tokens. The study keeps that weighting for all later
+        versions, so that they can be compared with it."""
 
     async def load(self, latest: StoredVersion | None) -> None:
         """Load the metrics of all versions, and each source's totals for the newest version that it evaluated."""
@@ -36,6 +41,8 @@ class Evaluations:
         self.evaluators = await read(HistoryReader.evaluators)
         for source in MetricSource:
             await self._load_totals(source)
+            for means in self.metrics_of(source).values():
+                self._keep_weighting(source, means)
         if latest is not None:
             self.observed = await read(lambda history: history.observed(latest.version))
 
@@ -44,6 +51,9 @@ class Evaluations:
         if version is not None:
             found = await self._store_thread.read(lambda history: history.totals(version, source))
             self.totals[source] = version, found
+
+    def _keep_weighting(self, source: MetricSource, means: Mapping[str, Mean]) -> None:
+        self.by_examples[source].update(name for name, mean in means.items() if not mean.tokens)
 
     def metrics_of(self, source: MetricSource) -> dict[int, dict[str, Mean]]:
         return self.version_metrics if source is MetricSource.LEARNERS else self.evaluator_metrics
@@ -60,6 +70,7 @@ class Evaluations:
                 return False
 
         self.metrics_of(source)[version] = dict(known.means)
+        self._keep_weighting(source, known.means)
         if source is MetricSource.EVALUATORS and panel is not None:
             for name, examples in panel.sizes.items():
                 self.evaluators.setdefault(name, {})[version] = examples

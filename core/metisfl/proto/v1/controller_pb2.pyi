@@ -1624,6 +1624,26 @@ class Evaluation(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class TokensEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     TASK_ID_FIELD_NUMBER: _builtins.int
     MODEL_VERSION_FIELD_NUMBER: _builtins.int
     EXAMPLES_FIELD_NUMBER: _builtins.int
@@ -1635,6 +1655,7 @@ class Evaluation(_message.Message):
     HELD_FIELD_NUMBER: _builtins.int
     MODEL_FIELD_NUMBER: _builtins.int
     VALIDATION_FIELD_NUMBER: _builtins.int
+    TOKENS_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     model_version: _builtins.int
     examples: _builtins.int
@@ -1664,6 +1685,10 @@ class Evaluation(_message.Message):
 
     @_builtins.property
     def validation(self) -> Global___Validation: ...
+    @_builtins.property
+    def tokens(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """For each metric that is a mean over tokens: their number, or 0 if it is withheld. See metisfl.metrics.tokens."""
+
     def __init__(
         self,
         *,
@@ -1678,10 +1703,11 @@ class Evaluation(_message.Message):
         held: Global___HeldMetrics | None = ...,
         model: _builtins.str = ...,
         validation: Global___Validation | None = ...,
+        tokens: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["held", b"held", "validation", b"validation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "held", b"held", "local_baseline", b"local_baseline", "metrics", b"metrics", "model", b"model", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "undefined_metrics", b"undefined_metrics", "validation", b"validation"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "held", b"held", "local_baseline", b"local_baseline", "metrics", b"metrics", "model", b"model", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "tokens", b"tokens", "undefined_metrics", b"undefined_metrics", "validation", b"validation"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1791,10 +1817,31 @@ class HeldMetrics(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class HasTokensEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.bool
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     SIZES_FIELD_NUMBER: _builtins.int
     FIRST_SITES_FIELD_NUMBER: _builtins.int
     MIN_COUNT_FIELD_NUMBER: _builtins.int
     SCORED_VERSIONS_FIELD_NUMBER: _builtins.int
+    HAS_TOKENS_FIELD_NUMBER: _builtins.int
     min_count: _builtins.int
     """The smallest count that the results of a total may show."""
     @_builtins.property
@@ -1809,6 +1856,10 @@ class HeldMetrics(_message.Message):
     def scored_versions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The versions that this learner can compare in a vote (metisfl.wire.votes); empty if it does not vote."""
 
+    @_builtins.property
+    def has_tokens(self) -> _containers.ScalarMap[_builtins.str, _builtins.bool]:
+        """For each mean over tokens: whether the learner can add their number to the total."""
+
     def __init__(
         self,
         *,
@@ -1816,10 +1867,11 @@ class HeldMetrics(_message.Message):
         first_sites: _abc.Iterable[_builtins.str] | None = ...,
         min_count: _builtins.int = ...,
         scored_versions: _abc.Iterable[_builtins.int] | None = ...,
+        has_tokens: _abc.Mapping[_builtins.str, _builtins.bool] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_sites", b"first_sites", "min_count", b"min_count", "scored_versions", b"scored_versions", "sizes", b"sizes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_sites", b"first_sites", "has_tokens", b"has_tokens", "min_count", b"min_count", "scored_versions", b"scored_versions", "sizes", b"sizes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -18,7 +18,7 @@ from metisfl.display.rows import partial_coverage
 from metisfl.spec.flat import flat_fields, flat_values, shown_value
 from metisfl.text import listed, number
 from metisfl_driver.display.columns import in_blocks
-from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round
+from metisfl_driver.local.results.metrics import by_shown_name, how_combined, metrics_by_round
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_reports.page.comparison import Point, RunComparison, RunGroup, Spread, spread_with_interval
 
@@ -234,10 +234,7 @@ def caveat_notes(records: Sequence[RunRecord]) -> list[str]:
 
 def _result_metrics(record: RunRecord) -> dict[str, MetricValue]:
     """Return the result's metrics. Means and pooled metrics of the same name cannot be compared, so both get a row."""
-    return {
-        f"{name} ({'pooled' if metric.pooled else 'mean over sites'})": metric
-        for name, metric in by_shown_name(record.result).items()
-    }
+    return {f"{name} ({how_combined(metric)})": metric for name, metric in by_shown_name(record.result).items()}
 
 
 def _metrics(records: Sequence[RunRecord]) -> dict[str, Spread]:

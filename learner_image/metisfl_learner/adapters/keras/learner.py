@@ -211,10 +211,16 @@ class KerasLearner(Learner):
         )
         report = self.context.report
         report()  # This raises if the callback has stopped the evaluation.
-        if "loss" in logs and (loss := mean_over_tokens(self.model, self._test, size, report)) is not None:
-            logs["loss"] = loss
+        tokens = None
+        if "loss" in logs and (mean := mean_over_tokens(self.model, self._test, size, report)) is not None:
+            logs["loss"], tokens = mean
         sums = pooled_sums(self.model, self._pooled_metrics, self._test, size, report)
-        return Evaluation(self.test_examples, self.__metrics_to_report(logs), sums=sums)
+        return Evaluation(
+            self.test_examples,
+            self.__metrics_to_report(logs),
+            metric_tokens={"loss": tokens} if tokens else {},
+            sums=sums,
+        )
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         """Save the model in Keras's format. LoRA weights are always merged into their layers, regardless of `merge`."""

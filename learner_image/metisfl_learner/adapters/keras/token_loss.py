@@ -16,8 +16,9 @@ from metisfl_learner.adapters.keras.metrics import has_mask, ignored_class
 
 def mean_over_tokens(
     model: keras.Model, examples: Examples, batch_size: int, on_batch: Callable[[], None] = lambda: None
-) -> float | None:
-    """Return the mean loss over all targets that are neither masked nor ignored, as if all examples were one batch.
+) -> tuple[float, int | None] | None:
+    """Return the mean loss over all targets that are neither masked nor ignored, as if all examples were one batch,
+    and their number if they are a sequence of tokens for each example.
 
     Returns None if Keras's `evaluate` already gives that loss, or if the model has several losses.
     """
@@ -27,17 +28,21 @@ def mean_over_tokens(
 
     losses = []
     counts = []
+    are_tokens = False
     for batch in in_batches(examples, batch_size):
         on_batch()
         x, y, weights = keras.utils.unpack_x_y_sample_weight(batch)
         count = _counted_targets(model, x, y)
         if count is None:
             return None
+        are_tokens = are_tokens or (len(y.shape) == 2 and y.shape[1] > 1)
         if count:
             model.reset_metrics()
             losses.append(model.test_on_batch(x, y, weights, return_dict=True).get("loss", np.nan))
             counts.append(count)
-    return float(np.average(losses, weights=counts)) if counts else None
+    if not counts:
+        return None
+    return float(np.average(losses, weights=counts)), sum(counts) if are_tokens else None
 
 
 def _counted_targets(model: keras.Model, x: Any, y: Any) -> int | None:

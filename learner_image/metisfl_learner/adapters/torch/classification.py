@@ -57,6 +57,13 @@ class ClassificationCall:
         labels = self.targets.long() * counted  # Ignored labels become 0, which is a valid index.
         return (class_weights[labels] * counted).sum(dtype=torch.float32)
 
+    def labels(self) -> Tensor | None:
+        """Return the number of class labels that are not ignored; None if the result is not a mean over them."""
+        is_mean = self.options.get("reduction", "mean") == "mean"
+        if not is_mean or self.function in THRESHOLDS or self.targets.is_floating_point():
+            return None
+        return (self.targets != self.ignored_label).sum()
+
     def accuracy(self) -> Mean | None:
         """Return the batch's accuracy: NaN for soft targets, and None where weights may mask some of the targets."""
         if self.function in THRESHOLDS:
@@ -102,7 +109,7 @@ def label_accuracy(predicted: Tensor, labels: Tensor, ignored: int = IGNORED) ->
     """Return the fraction of correct classes, among the labels that are neither negative nor `ignored`."""
     counted = (labels >= 0) & (labels.long() != ignored)
     count = counted.sum()
-    return Mean(((predicted == labels) & counted).sum() / count, count)
+    return Mean(((predicted == labels) & counted).sum() / count, count, labels=count)
 
 
 def binary_accuracy(predicted: Tensor, targets: Tensor) -> Mean:

@@ -26,6 +26,18 @@ def predicted_tokens(model: nn.Module, batch: Any) -> int | None:
     return int(predicted.ne(IGNORED).sum())
 
 
+def are_tokens(targets: Any, examples: int) -> bool:
+    """Return whether a batch of so many examples has a sequence of labels for each, also if they are flattened."""
+    is_whole = isinstance(targets, Tensor) and not targets.is_floating_point()
+    return is_whole and targets.ndim <= 2 and targets.numel() > examples
+
+
+def is_language_model(model: nn.Module) -> bool:
+    """Return whether this is a model of Transformers that predicts the next or the masked tokens."""
+    model = unwrapped(model)
+    return hasattr(model, "can_generate") and bool(model.can_generate() or model.loss_type == "ForMaskedLM")
+
+
 def _is_causal(model: nn.Module) -> bool:
     """Return whether this is a language model of Transformers that predicts each token but the first from the earlier
     ones."""

@@ -11,6 +11,7 @@ from typing import Any
 import torch
 from torch import nn
 
+from metisfl.metrics.pooled import PERPLEXITY, sums_of
 from metisfl_learner.adapters.common import is_undefined
 from metisfl_learner.adapters.evaluation_size import evaluation_size
 from metisfl_learner.adapters.torch import pooling, snapshots  # noqa: F401 - the import registers the types
@@ -22,7 +23,7 @@ from metisfl_learner.adapters.torch.evaluation_size import bytes_per_example
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.gradient_step import NoisyGradient, in_halves
 from metisfl_learner.adapters.torch.kept_state import KeptOptimizerState
-from metisfl_learner.adapters.torch.labels import predicted_tokens
+from metisfl_learner.adapters.torch.labels import are_tokens, is_language_model, predicted_tokens
 from metisfl_learner.adapters.torch.losses import BatchLoss, LossFunction, TorchLoss, scores_of
 from metisfl_learner.adapters.torch.means import Mean, Means, WeightedFloat, mean_of
 from metisfl_learner.adapters.torch.metrics import Collected, Metric, are_masks, mean_over_examples
@@ -116,7 +117,8 @@ class TorchLearner(ModuleLearner):
       ValueError, its metric is left out. For metrics that are means over examples, override `measure` instead. By
       default, `measure` reports the loss and, for classification, the accuracy.
     - `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as
-      `["f1"]`, `["dice"]` or `["rmse"]`.
+      `["f1"]`, `["dice"]` or `["rmse"]`. A language model of Transformers that computes its own loss always reports
+      `perplexity`.
     - `keep_optimizer`: if true, the optimiser's state, such as Adam's moments, is carried over from one round to the
       next.
     - `mixed_precision`: the dtype for torch.autocast, either torch.bfloat16 or torch.float16.
@@ -354,6 +356,7 @@ class TorchLearner(ModuleLearner):
 
     def evaluate(self, weights: Weights) -> Evaluation:
         examples = 0
+        has_tokens = False
         means = Means()
         left_out = Counter[str]()
         collected = Collected(self._metrics, self.context.logger)
@@ -368,8 +371,9 @@ class TorchLearner(ModuleLearner):
                 outputs, targets = self._forward(batch)
                 size = batch_size(batch) or batch_size(targets)
                 examples += size
+                has_tokens = has_tokens or are_tokens(targets, size)
                 with describing(batch):
-                    means.add(self._batch_means(outputs, targets, size, self._loss_weight(batch, size), left_out))
+                    means.add(self._batch_means(batch, outputs, targets, size, left_out))
                 collected.add(outputs, targets, self._loss.ignored_label, are_lists=lists_targets(batch))
                 self._pool(pooled, batch, outputs, targets)
                 self.context.report(examples / max(1, self._test.examples))
@@ -386,7 +390,22 @@ class TorchLearner(ModuleLearner):
         in_part = {
             name: different - count * different // examples for name, count in left_out.items() if 0 < count < examples
         }
-        return Evaluation(different, metrics, metric_examples=in_part, sums=pooled.sums)
+        tokens = {}
+        if has_tokens:
+            counted = means.labels().items()
+            # The tokens of repeated draws count once too.
+            tokens = {name: math.ceil(count * different / examples) for name, count in counted if name in metrics}
+            tokens = {name: count for name, count in tokens.items() if name not in self._metrics}
+
+        sums = pooled.sums
+        if tokens.get("loss") and self._has_perplexity and PERPLEXITY not in {*metrics, *sums}:
+            sums = {**sums, PERPLEXITY: sums_of(PERPLEXITY, [tokens["loss"], tokens["loss"] * metrics["loss"]])}
+        return Evaluation(different, metrics, metric_examples=in_part, metric_tokens=tokens, sums=sums)
+
+    @property
+    def _has_perplexity(self) -> bool:
+        """Whether the loss is known to be the cross-entropy of a language model."""
+        return not self._loss.is_given and is_language_model(self.model)
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
         """Call the model with a batch, and return the outputs and the targets. The batch is already on the model's
@@ -411,7 +430,8 @@ class TorchLearner(ModuleLearner):
         By default, this is the number of examples or, if the batch is a dictionary, the number of labelled tokens.
 
         Override this method if your loss is a mean over something other than examples or labelled tokens. The method is
-        not used if your loss calls one of PyTorch's classification losses.
+        not used if your loss calls one of PyTorch's classification losses. If the targets are sequences of labels, the
+        site sends the total as its number of tokens.
         """
         tokens = predicted_tokens(self.model, batch)
         return batch_size(batch) if tokens is None else tokens
@@ -428,7 +448,7 @@ class TorchLearner(ModuleLearner):
         return getattr(self.measure, "__func__", None) is not TorchLearner.measure
 
     def _batch_means(
-        self, outputs: Any, targets: Any, examples: int, loss_terms: int, left_out: Counter[str]
+        self, batch: Any, outputs: Any, targets: Any, examples: int, left_out: Counter[str]
     ) -> dict[str, Mean]:
         """Return a batch's metrics as weighted means. A mean without a weight of its own gets `loss_terms`. The
         examples for which a metric is not defined are counted in `left_out`."""
@@ -441,7 +461,10 @@ class TorchLearner(ModuleLearner):
                     left_out[name] += examples - means[name].weight
         else:
             means = self._default_means(outputs, targets)
-        return {name: mean.or_weight(loss_terms) for name, mean in means.items()}
+        terms = self._loss_weight(batch, examples)
+        has_own_terms = getattr(self.loss_terms, "__func__", None) is not TorchLearner.loss_terms
+        labels = terms if has_own_terms or predicted_tokens(self.model, batch) is not None else None
+        return {name: mean.or_weight(terms, labels) for name, mean in means.items()}
 
     def _mean_where_defined(self, name: str, outputs: Any, targets: Any) -> Mean:
         """Measure each mask of a batch alone, because a single empty one can make the mean of the batch NaN."""
@@ -453,7 +476,7 @@ class TorchLearner(ModuleLearner):
         """Return a batch's loss and, if it can be computed, its accuracy."""
         loss = self._loss(outputs, targets)
         accuracy = self._batch_accuracy(loss, scores_of(outputs), targets)
-        means = {"loss": loss.mean()}
+        means = {"loss": replace(loss.mean(), labels=None if loss.call is None else loss.call.labels())}
         if accuracy is not None:
             means["accuracy"] = accuracy
         return means
@@ -471,7 +494,7 @@ class TorchLearner(ModuleLearner):
             pooling.add_segmentation(pooled, self._loss, outputs, targets)
         if pooled.needs_survival:
             pooling.add_survival(pooled, scores_of(outputs), targets)
-        if "perplexity" in pooled.names:
+        if PERPLEXITY in pooled.names:
             pooling.add_cross_entropy(pooled, self._loss(outputs, targets), predicted_tokens(self.model, batch))
 
     def _pool_classes(self, pooled: PooledMetrics, loss: TorchLoss, scores: Any, targets: Any) -> None:

@@ -15,13 +15,15 @@ class Mean:
     value: Any
     weight: Any
     """The denominator; None if it is not known yet."""
+    labels: Any = None
+    """The number of class labels, if this is a mean over them. Unlike `weight`, it does not depend on their classes."""
 
     def __float__(self) -> float:
         return float(self.value)
 
-    def or_weight(self, default: int) -> Mean:
-        """Return this mean, with the weight `default` if it has none yet."""
-        return Mean(self.value, default) if self.weight is None else self
+    def or_weight(self, default: int, labels: int | None = None) -> Mean:
+        """Return this mean, with the weight `default` and this number of `labels` if it has no weight yet."""
+        return Mean(self.value, default, labels) if self.weight is None else self
 
     @property
     def total(self) -> Any:
@@ -50,11 +52,18 @@ class Means:
 
     def __init__(self) -> None:
         self._sums: dict[str, tuple[Any, Any]] = {}
+        self._labels: dict[str, Any] = {}
 
     def add(self, means: Mapping[str, Mean]) -> None:
         for name, mean in means.items():
             total, weight = self._sums.get(name, (0.0, 0.0))
             self._sums[name] = total + mean.total, weight + _precise(mean.weight)
+            if mean.labels is not None:
+                self._labels[name] = self._labels.get(name, 0) + mean.labels
+
+    def labels(self) -> dict[str, int]:
+        """Return the number of class labels behind each mean over them."""
+        return {name: int(count) for name, count in self._labels.items()}
 
     def result(self) -> dict[str, float]:
         """Return the mean of each name; NaN for a mean of no terms."""

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from metisfl.display.caveats import text_caveats
+from metisfl.metrics.pooled import PERPLEXITY
 from metisfl.metrics.private import METRICS
 from metisfl.schemes import Scheme
 from metisfl.sites.floors import FLOORS
@@ -237,6 +238,8 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
     yield Plain(f"{_MEASURES}. They are exact and not masked{risk}.")
     names = "all that the code reports" if dataset.policy.metrics is None else ", ".join(dataset.policy.metrics)
     yield row("metrics", f"{names}; exact, from at most {terms.most_evaluations} evaluations")
+    if terms.table is None and dataset.share_sums and PERPLEXITY in (dataset.policy.metrics or [PERPLEXITY]):
+        yield row("", "with the number of held-out tokens, if a metric is a mean over tokens")
     if terms.local_baseline:
         yield row("", "also those of a model that is trained on this site's data alone")
     if sends_details:

@@ -151,7 +151,8 @@ def test_an_undefined_loss_is_not_hidden(evaluate):
 
 
 def test_a_rank_with_an_undefined_metric_leaves_that_of_the_others():
-    ranks = [{"examples": 2, "metrics": {"dice": dice}, "metric_examples": {}, "sums": {}} for dice in (np.nan, 0.5)]
+    empty = {"metric_examples": {}, "metric_tokens": {}, "sums": {}}
+    ranks = [{"examples": 2, "metrics": {"dice": dice}, **empty} for dice in (np.nan, 0.5)]
     site = site_evaluation(ranks, 4, pytest.fail)
     assert (site["metrics"], site["metric_examples"]) == ({"dice": 0.5}, {"dice": 2})
 

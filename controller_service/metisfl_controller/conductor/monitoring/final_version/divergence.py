@@ -64,7 +64,7 @@ def has_doubled(metrics: Mapping[int, Mapping[str, Mean]], version: int, *, same
         return None
     own = metrics[version][name]
     first = metrics[min(each for each in metrics if name in metrics[each])][name]
-    is_comparable = same_learners and math.isclose(first.examples, own.examples, rel_tol=_EXAMPLES_TOLERANCE)
+    is_comparable = same_learners and _are_comparable(first, own)
     growth_factor = GROWTH if is_comparable else GROWTH_ON_OTHER_EXAMPLES
     # The multiple of a loss that is not positive says nothing about the model.
     return first.value > 0 and own.value > growth_factor * first.value
@@ -88,11 +88,9 @@ def divergence(
     first_loss = losses[first_version].value
     last_loss = losses[last_version].value
 
-    # A loss is comparable with the last one if it was measured on about the same examples.
-    last_examples = losses[last_version].examples
     comparable_losses = {}
     for version, loss in losses.items():
-        if same_learners and math.isclose(loss.examples, last_examples, rel_tol=_EXAMPLES_TOLERANCE):
+        if same_learners and _are_comparable(loss, losses[last_version]):
             comparable_losses[version] = loss.value
 
     # A rising training loss rules out overfitting.
@@ -119,6 +117,12 @@ def divergence(
         f"{name} has risen from {number(losses[reference_version].value, 3)} at version {reference_version} to "
         f"{number(last_loss, 3)} at version {last_version}"
     )
+
+
+def _are_comparable(one: Mean, other: Mean) -> bool:
+    """Return whether two losses were measured on about the same examples, and weight the sites alike."""
+    is_weighted_alike = bool(one.tokens) == bool(other.tokens)
+    return is_weighted_alike and math.isclose(one.examples, other.examples, rel_tol=_EXAMPLES_TOLERANCE)
 
 
 def loss_name(metrics: Mapping[int, Mapping[str, Mean]]) -> str | None:
