@@ -39,6 +39,7 @@ from metisfl.display.caveats import (
     token_caveats,
 )
 from metisfl.display.formatting import metric_order
+from metisfl.metrics.pooled import PERPLEXITY
 from metisfl.result import is_untrained
 from metisfl.spec import Federation
 from metisfl.spec.best import baseline_criterion
@@ -348,6 +349,11 @@ def _result(conductor: Conductor) -> ResultDocument | None:
     validations = results.result_validations
     metrics = _values({result.version: results.result_metrics(result.version)}, result.version)
     evaluator_metrics = _values(committed.evaluations.evaluator_metrics, result.version)
+    if result.version:
+        metrics = _with_perplexity_before(metrics, committed.evaluations.version_metrics.get(0, {}))
+        evaluator_metrics = _with_perplexity_before(
+            evaluator_metrics, committed.evaluations.evaluator_metrics.get(0, {})
+        )
     return ResultDocument(
         version=result.version,
         sha256=result.published.sha256,
@@ -358,6 +364,18 @@ def _result(conductor: Conductor) -> ResultDocument | None:
         **pooled_figures(conductor, results.result_totals(result.version)),
         named_models=list(committed.checkpoints.named_models(result.version)) or None,
     )
+
+
+def _with_perplexity_before(metrics: list[MetricValue], initial: Mapping[str, Mean]) -> list[MetricValue]:
+    """Add the perplexity among the `initial` metrics to that of the result, if as many examples are behind both."""
+    if (before := initial.get(PERPLEXITY)) is None:
+        return metrics
+    return [
+        metric.model_copy(update={"before": before.value})
+        if metric.name == PERPLEXITY and metric.examples == before.examples
+        else metric
+        for metric in metrics
+    ]
 
 
 def _global_model(version: StoredVersion | None) -> GlobalModel | None:

@@ -95,6 +95,9 @@ class MetricValue(_Document):
     error: float | None = Field(
         default=None, exclude_if=_is_unset, description="Private metrics: the standard error that noise causes"
     )
+    before: float | None = Field(
+        default=None, exclude_if=_is_unset, description="The result's perplexity: that of version 0 on as many examples"
+    )
     lower: float | None = Field(default=None, exclude_if=_is_unset, description="The result's 95 % interval")
     upper: float | None = Field(default=None, exclude_if=_is_unset)
 

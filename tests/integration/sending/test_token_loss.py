@@ -1,6 +1,7 @@
 """A loss over tokens is that of all sites' tokens, with a real controller and real sessions in this process."""
 
 import asyncio
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -9,6 +10,7 @@ from sklearn.metrics import log_loss
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.settings import SiteSettings
 from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
 from tests.support.controller_rest import plain_client
@@ -66,7 +68,7 @@ def from_version_2(later, earlier):
 
 
 async def run(folder, learners, privacy=PLAIN, last_site=None, rounds=3, **variables):
-    """Return the status, and the loss of each version."""
+    """Return the status, and the loss of each trained version."""
     best = {"metric": "loss", "goal": "Minimise"}
     study = federation(3, rounds, privacy=privacy, evaluation={"best": best})
     settings = [SiteSettings(), SiteSettings(), last_site or SiteSettings()]
@@ -74,9 +76,10 @@ async def run(folder, learners, privacy=PLAIN, last_site=None, rounds=3, **varia
         gates = [Gate(settings[i], Ledger(folder / str(i)), state_dir=folder / str(i)) for i in range(3)]
         await asyncio.gather(*(learn(addresses["grpc"], i, learners[i], folder, gate=gates[i]) for i in range(3)))
         status = (await client.get(f"http://{addresses['http']}/v1/federation")).json()
-        models = (await client.get(f"http://{addresses['http']}/v1/models")).json()
+        committed = (await client.get(f"http://{addresses['http']}/v1/rounds")).json()
     assert status["state"] == "Complete", status["message"]
-    return status, {model["version"]: model["metrics"][0]["value"] for model in models}
+    metrics = [metric for each in committed for metric in each["metrics"]]
+    return status, {metric["version"]: metric["value"] for metric in metrics if metric["name"] == "loss"}
 
 
 def caveat_kinds(status):
@@ -86,7 +89,7 @@ def caveat_kinds(status):
 @pytest.mark.parametrize("privacy", [PLAIN, MASKED], ids=["plain", "masked"])
 async def test_the_loss_of_all_tokens_chooses_the_result(tmp_path, privacy):
     status, losses = await run(tmp_path, [WithTokens] * 3, privacy)
-    assert losses == pytest.approx({version: loss(version, 0, 1, 2) for version in range(4)})
+    assert losses == pytest.approx({version: loss(version, 0, 1, 2) for version in (1, 2, 3)})
     assert status["result"]["version"] == 2
     assert status["result"]["metrics"][0]["tokens"] == sum(TOKENS)
     assert not status["warnings"]
@@ -100,15 +103,29 @@ async def test_the_loss_of_all_tokens_chooses_the_result(tmp_path, privacy):
 async def test_a_site_without_a_number_of_tokens_keeps_the_weighting_by_examples(tmp_path, privacy):
     upgraded = from_version_2(WithTokens, earlier=WithoutTokens)
     status, losses = await run(tmp_path, [WithTokens, WithTokens, upgraded], privacy)
-    assert losses == pytest.approx({version: by_examples(version) for version in range(4)})
+    assert losses == pytest.approx({version: by_examples(version) for version in (1, 2, 3)})
     assert status["result"]["version"] == 1
     assert caveat_kinds(status) == ["WeightedByExamples"]
+
+
+async def test_the_result_has_the_perplexity_of_version_0_after_its_file_is_gone(tmp_path):
+    class LanguageModel(WithTokens):
+        def evaluate(self, weights):
+            evaluation = super().evaluate(weights)
+            tokens = evaluation.metric_tokens["loss"]
+            pooled = PooledMetrics(["perplexity"])
+            pooled.add_cross_entropy(evaluation.metrics["loss"] * tokens, tokens)
+            return replace(evaluation, sums=pooled.sums)
+
+    status, _ = await run(tmp_path, [LanguageModel] * 3, MASKED)
+    (perplexity,) = [metric for metric in status["result"]["metrics"] if metric["name"] == "perplexity"]
+    assert (perplexity["before"], perplexity["value"]) == pytest.approx((2, np.exp(loss(2, 0, 1, 2))))
 
 
 async def test_a_continued_study_keeps_its_weighting(tmp_path):
     await run(tmp_path, [WithoutTokens] * 3, rounds=1)
     status, losses = await run(tmp_path, [WithTokens] * 3, METISFL_CONTINUE_BEFORE="4000000000")
-    assert losses == pytest.approx({version: by_examples(version) for version in range(4)})
+    assert losses == pytest.approx({version: by_examples(version) for version in (1, 2, 3)})
     assert status["result"]["version"] == 1
 
 

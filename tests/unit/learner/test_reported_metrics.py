@@ -32,6 +32,14 @@ def test_the_parts_of_ranks_give_the_metrics_of_all_examples():
     assert POOLED_METRICS["r2"].value(result["sums"]["r2"]) == pytest.approx(1 - np.mean(errors**2) / targets.var())
 
 
+def test_the_ranks_means_over_tokens_are_weighted_by_their_tokens():
+    losses = np.random.default_rng(0).random(100)
+    parts = [Evaluation(15, {"loss": each.mean()}, metric_tokens={"loss": len(each)}) for each in np.split(losses, [7])]
+    result, _ = of_ranks(*parts, Evaluation(10, {"loss": np.nan}, metric_tokens={"loss": 0}))
+    assert result["metrics"] == {"loss": pytest.approx(losses.mean())}
+    assert result["metric_tokens"] == {"loss": 100}
+
+
 @pytest.mark.parametrize(("other", "expected"), [(None, []), ({"a": 1.0}, []), ({"a": 0.5}, ["RanksDisagree"])])
 def test_ranks_without_counts_must_agree(other, expected):
     assert of_ranks({"a": 1.0}, other) == ({"metrics": {"a": 1.0}}, expected)

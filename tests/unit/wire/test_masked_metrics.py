@@ -29,6 +29,22 @@ def test_the_total_of_each_pooled_metric_equals_that_of_the_clear_sums(name):
     assert found.examples == 30
 
 
+def test_a_site_adds_no_number_of_tokens_that_it_has_withheld():
+    question = MetricsQuestion.from_json(MetricsQuestion(1, SITES, {"loss": 0}, ("loss",)).to_json())
+    for tokens in (0, None):
+        with pytest.raises(ValueError, match="has not offered the number of tokens"):
+            question.answer({"loss": Measured(1.0, 10, tokens)})
+
+
+def test_a_loss_that_is_undefined_at_one_site_hides_the_tokens_of_the_others():
+    question = MetricsQuestion(1, SITES, {"loss": 0}, ("loss",))
+    answers = [question.answer({"loss": Measured(value, 10, 500)}) for value in (1.0, 2.0, np.nan)]
+    words = sum(answer.words().view(np.int32).astype(np.int64) for answer in answers)
+    summed = Summands.of(words, question.shape, 3)
+    assert question.read(summed) == {}
+    assert min(map(abs, summed.wide[1:])) > 2**200
+
+
 def test_r2_keeps_the_variance_of_large_targets():
     random = np.random.default_rng(0)
     targets = -1e9 + random.normal(size=(3, 50)) + [[0], [1], [2]]

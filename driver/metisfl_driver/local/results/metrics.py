@@ -9,7 +9,6 @@ from metisfl.display.formatting import evaluators_name, printable
 from metisfl.display.intervals import metric_title, supported_digits
 from metisfl.display.rows import partial_coverage
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
-from metisfl.metrics.pooled import PERPLEXITY
 from metisfl.spec.termination import MetricSource
 from metisfl.text import number, plural
 from metisfl_driver.local.results.record import RunRecord
@@ -46,17 +45,6 @@ def how_combined(metric: MetricValue) -> str:
     return "mean over tokens" if metric.tokens else "mean over sites"
 
 
-def perplexity_before(record: RunRecord) -> dict[str, float]:
-    """Return the perplexity of version 0 by its shown name, if the result is a later version, and was measured on as
-    many examples."""
-    initial = next((by_shown_name(model) for model in record.models if model.version == 0), {})
-    before = {}
-    for name, after in by_shown_name(record.result).items():
-        if after.name == PERPLEXITY and after.version and name in initial and initial[name].examples == after.examples:
-            before[name] = initial[name].value
-    return before
-
-
 def metric_texts(document: FederationDocument, *, says_if_pooled: bool = True) -> dict[str, str]:
     """Describe each metric by its shown name: its value, error and version, and the held-out examples that it lacks."""
     coverage = partial_coverage(document)
@@ -69,6 +57,8 @@ def metric_texts(document: FederationDocument, *, says_if_pooled: bool = True) -
         parts = [f"{value}{error} (version {metric.version})"]
         if says_if_pooled:
             parts.append(how_combined(metric))
+        if metric.before is not None:
+            parts.append(f"{number(metric.before)} before training")
         if limits:
             parts.append(f"95 % CI {' to '.join(limits)} from {plural(metric.examples, 'example')}")
         if name in coverage:

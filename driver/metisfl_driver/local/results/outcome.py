@@ -27,7 +27,7 @@ from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.baseline import trivial_baseline
 from metisfl_driver.local.results.gains import better_alone
-from metisfl_driver.local.results.metrics import by_shown_name, metric_texts, perplexity_before, validation_texts
+from metisfl_driver.local.results.metrics import by_shown_name, metric_texts, validation_texts
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_reports.publication.leaving_out import revealing_results
 
@@ -148,7 +148,7 @@ class Outcome:
         metrics = by_shown_name(record.result).items()
         if intervals := {name: [each.lower, each.upper] for name, each in metrics if each.lower is not None}:
             result["intervals"] = intervals
-        if before := perplexity_before(record):
+        if before := {name: each.before for name, each in metrics if each.before is not None}:
             result["beforeTraining"] = before
         if record.validations:
             result["validations"] = [each.model_dump(by_alias=True) for each in record.validations]
@@ -300,8 +300,6 @@ def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> lis
 def _result_metric_lines(record: RunRecord) -> list[str]:
     """Return a line for each metric of the run's result, and lines on what it can be compared with."""
     texts = metric_texts(record.result)
-    for name, value in perplexity_before(record).items():
-        texts[name] += f", {number(value)} before training"
     unmeasured = f"not measured for version {record.document.result_version}"
     for name, text in metric_texts(record.document).items():
         texts.setdefault(name, unmeasured if record.has_earlier_result else text)

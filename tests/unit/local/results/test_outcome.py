@@ -32,6 +32,18 @@ def test_metrics_are_told_with_their_versions(tmp_path: Path) -> None:
     ]
 
 
+def test_a_language_models_summary_has_the_perplexity_before(tmp_path: Path) -> None:
+    loss = MetricValue(name="loss", value=1.5, version=3, examples=360, tokens=9000)
+    perplexity = MetricValue(name="perplexity", value=4.5, version=3, examples=360, pooled=True, before=20)
+    folder = RunFolder(tmp_path)
+    outcome = concluded(folder, changed(record(3), metrics=[loss, perplexity]))
+    assert result_lines(outcome, folder, "")[1:3] == [
+        "  loss       1.5 (version 3), mean over tokens",
+        "  perplexity 4.5 (version 3), pooled, 20 before training",
+    ]
+    assert outcome.as_json()["result"]["beforeTraining"] == {"perplexity": 20}
+
+
 @pytest.mark.parametrize(
     ("final", "interrupted", "last"),
     [
