@@ -255,8 +255,7 @@ def evaluation(result: Evaluation, task_id: str, version: int) -> pb.Evaluation:
 def _tokens(result: Evaluation) -> dict[str, int]:
     """Check and return the numbers of tokens behind an evaluation's metrics. Raises LearnerError."""
     if not isinstance(result.metric_tokens, Mapping):
-        kind = type(result.metric_tokens).__name__
-        raise LearnerError(f"evaluate() returned metric_tokens of type {kind}; expected names of metrics to numbers")
+        raise LearnerError('evaluate() returned metric_tokens that are not a dictionary, such as {"loss": 5120}')
     tokens = {}
     for name, count in result.metric_tokens.items():
         if name not in result.metrics:

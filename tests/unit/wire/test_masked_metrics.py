@@ -61,10 +61,10 @@ def test_r2_keeps_the_variance_of_large_targets():
 
 def test_a_mean_has_its_own_number_of_examples():
     parts = [{"gain": Measured(value, examples)} for value, examples in ((-1.0, 1), (0.5, 2), (3.5, 7))]
-    assert total(parts) == {"gain": (2.45, 10)}
+    assert total(parts) == {"gain": Measured(2.45, 10)}
 
 
 @pytest.mark.parametrize("value", [np.nan, np.inf, 1e300])
 def test_a_metric_that_is_undefined_at_one_site_has_no_total_and_spoils_no_other(value):
     parts = [{"loss": Measured(loss, 10), "accuracy": Measured(0.5, 10)} for loss in (1.0, value, 2.0)]
-    assert total(parts) == {"accuracy": (0.5, 30)}
+    assert total(parts) == {"accuracy": Measured(0.5, 30)}
