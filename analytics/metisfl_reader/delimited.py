@@ -20,6 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv
 
+from metisfl.faults import Fault
 from metisfl.tables.threads import LEAST_ROWS, in_threads
 from metisfl_reader.cells import Cells, ReaderArguments, Sheet
 from metisfl_reader.errors import TableError, shown
@@ -294,7 +295,7 @@ def _irregular_columns(
 
     if first_joined_row:
         request.warn(
-            "RowsLost",
+            Fault.ROWS_LOST,
             "lines that look like rows are between two quotation marks, and are read as the text of one cell; if they "
             f"are rows, remove the marks, or set parameter {PREFIX}quotes=none",
             private=f"first in {first_joined_row}",

@@ -12,6 +12,7 @@ from typing import Any
 
 import numpy as np
 
+from metisfl.faults import Fault
 from metisfl_reader.cells import Cells, ReaderArguments, Sheet
 from metisfl_reader.errors import TableError, decoding, shown
 from metisfl_reader.headings import HEAD_ROWS, Head, best_match, find_headings, width
@@ -74,7 +75,9 @@ def _choose_sheet(heads: Mapping[str, Head], request: ReaderArguments) -> str:
     nearly_fitting = [other for other in others if scores[other] >= _NEARLY_FITTING * best_score]
     if nearly_fitting:
         private = f"sheet {shown(title)} is read, and {', '.join(map(shown, nearly_fitting))} is not"
-        request.warn("RowsLost", f"another sheet nearly fits the table, and is not read. {advice}", private=private)
+        request.warn(
+            Fault.ROWS_LOST, f"another sheet nearly fits the table, and is not read. {advice}", private=private
+        )
     elif others and scores[others[0]]:
         request.log(f"sheet {shown(title)} is read, and the other sheets are not")
     return title

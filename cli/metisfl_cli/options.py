@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from metisfl.faults import Fault, RunFaults
+
 if TYPE_CHECKING:
     from metisfl.host.progress import Progress
     from metisfl_driver.cluster.access import Cluster
@@ -108,6 +110,19 @@ def opened_run(
     except (RunAccessError, ClusterError) as error:
         raise click.ClickException(str(error)) from error
 
+
+def show_faults(faults: RunFaults) -> None:
+    """Print the faults of a run whose result a command hands out."""
+    for line in faults.warnings:
+        click.echo(line, err=True)
+
+
+accept_diverged_option = click.option(
+    "--accept",
+    type=click.Choice([Fault.MODEL_DIVERGED.value]),
+    multiple=True,
+    help="Use the model although its run has failed with this fault.",
+)
 
 trust_option = click.option(
     "--trust",

@@ -2,8 +2,13 @@
 
 If the right action is clear, the product takes it instead, and a mere suspicion is a warning (`api.warnings`). An
 accepted fault is reported like a warning of its name, and the result has a caveat.
+
+docs/internals/architecture.md follows one fault from its detection to `metisfl predict`.
 """
 
+import re
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Protocol
 
@@ -91,39 +96,92 @@ class Fault(StrEnum):
     """The learner's create_predictor() gives other answers than its evaluation, so `metisfl predict` would not
     reproduce the metrics."""
 
+    @property
+    def needs_new_run(self) -> bool:
+        """Whether a continued run would keep the cause, in its weights, statistics, tensors or a fixed field."""
+        return self in (
+            Fault.MODEL_DIVERGED,
+            Fault.UNITS_DIFFER,
+            Fault.PARAMETER_NOT_IN_STATE,
+            Fault.FROZEN_TENSOR_CHANGED,
+            Fault.DATE_MOVED_BACK,
+        )
+
 
 NAMES = frozenset(fault.value for fault in Fault)
 
-_NEED_NEW_RUN = (
-    Fault.MODEL_DIVERGED,
-    Fault.UNITS_DIFFER,
-    Fault.PARAMETER_NOT_IN_STATE,
-    Fault.FROZEN_TENSOR_CHANGED,
-    Fault.DATE_MOVED_BACK,
-)
-"""The faults whose cause a continued run would keep, in its weights, its statistics, its tensors or a fixed field."""
-
-_NEW_RUN = "A repair needs a new run"
+_NAME = rf"\b({'|'.join(Fault)})\b"
 
 
-def stop_message(fault: str, problem: str, *, accept_with: str = "") -> str:
-    """Return the message with which a fault stops the work.
+@dataclass(frozen=True)
+class Stop:
+    """A fault that nobody has accepted, and the message with which it stops the work."""
+
+    fault: Fault
+    message: str
+
+
+def check(fault: Fault, problem: str, accepted: Collection[str] | None, *, accept_with: str = "") -> Stop | None:
+    """Return the stop for a problem, or None if `problem` is empty or its fault is accepted. See `stop_message`."""
+    if not problem or fault in (accepted or ()):
+        return None
+    return Stop(fault, stop_message(fault, problem, accept_with=accept_with))
+
+
+def stop_message(fault: Fault, problem: str, *, accept_with: str = "") -> str:
+    """Return the message with which a fault stops the work. It begins with the fault's name and a colon.
 
     `problem` says what is wrong, where, and how to repair it. `accept_with` replaces the advice to edit the spec.
     """
     accept_with = accept_with or f"add {fault} to the list spec.accept"
-    if fault in _NEED_NEW_RUN:
-        problem = f"{problem}. {_NEW_RUN}"
+    if fault.needs_new_run:
+        problem = f"{problem}. A repair needs a new run"
     return f"{fault}: {problem}. To go on anyway, {accept_with}"
 
 
-def needs_new_run(failure: str) -> bool:
-    """Return whether a run that has failed with this text would keep its fault if it were repaired and continued."""
-    return _NEW_RUN in failure
+def fault_in(failure: str) -> Fault | None:
+    """Return the fault whose `stop_message` a failure's text contains. Of several, one that needs a new run counts.
+
+    Call this once, where a failure arrives as text: from a learner, from a condition of Kubernetes, or from what
+    release 0.11.0 has stored. Then pass on the fault.
+    """
+    found = map(Fault, re.findall(f"{_NAME}: ", failure))
+    return max(found, key=lambda fault: fault.needs_new_run, default=None)
 
 
-def next_step(failure: str, command: str) -> str:
-    """Return the advice after a run has failed with the text `failure`. `command` continues that run."""
-    if needs_new_run(failure):
+def next_step(fault: Fault | None, command: str) -> str:
+    """Return the advice after a run has failed, with this fault or for another reason. `command` continues that run."""
+    if fault is not None and fault.needs_new_run:
         return f"after fixing this, start a new run; only if you accept the fault instead, continue with: {command}"
     return f"after fixing this, continue with: {command}"
+
+
+@dataclass(frozen=True)
+class RunFaults:
+    """The faults of a run, which every command that uses its result shows."""
+
+    stopped_by: Fault | None = None
+    accepted: frozenset[Fault] = frozenset()
+
+    @classmethod
+    def of(cls, stopped_by: Fault | None, accept: Iterable[str] | None, warned: Iterable[str] = ()) -> RunFaults:
+        """Collect the faults from `spec.accept` and the reasons of warnings, which have those that sites accept."""
+        return cls(stopped_by, frozenset(map(Fault, NAMES.intersection([*(accept or ()), *warned]))))
+
+    @classmethod
+    def of_caveats(cls, stopped_by: Fault | None, caveats: str) -> RunFaults:
+        """Collect the faults from the text of a result's caveats, which is all that a site or a status has."""
+        return cls.of(stopped_by, re.findall(_NAME, caveats))
+
+    @property
+    def caveat(self) -> str:
+        """The text of the caveat AcceptedFaults; empty if no fault was accepted."""
+        names = ", ".join(sorted(self.accepted))
+        return f"the result may be wrong, because the run went on despite {names}" if names else ""
+
+    @property
+    def warnings(self) -> list[str]:
+        """The lines that a command prints before it uses the result."""
+        stopped = f"the result may be wrong, because the run has stopped with the fault {self.stopped_by}"
+        texts = [stopped if self.stopped_by else "", self.caveat]
+        return [f"warning: {text}" for text in texts if text]

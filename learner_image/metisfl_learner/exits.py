@@ -3,7 +3,7 @@
 import traceback
 
 from metisfl.exits import UNUSABLE_DATA, ConfidentialError, DataError, LearnerExit
-from metisfl.faults import stop_message
+from metisfl.faults import Fault, stop_message
 from metisfl.user_code.entrypoints import users_frames
 
 ExitCode = LearnerExit
@@ -26,7 +26,7 @@ class ReportedError(Exception):
 class FaultError(Exception):
     """The learner has found a fault that nobody has accepted. `private` is only for the site's log."""
 
-    def __init__(self, fault: str, problem: str, private: str = "") -> None:
+    def __init__(self, fault: Fault, problem: str, private: str = "") -> None:
         super().__init__(fault, problem, private)
         self.fault = fault
         self.problem = problem

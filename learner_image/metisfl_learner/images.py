@@ -14,6 +14,7 @@ from PIL import Image, ImageFile, ImageOps
 
 from metisfl import logs
 from metisfl.exits import DataError
+from metisfl.faults import Fault
 from metisfl.text import listed, plural
 from metisfl_learner.prediction import NewExample
 
@@ -114,7 +115,9 @@ def labelled_images(
     image_count = sum(map(len, images_of_classes.values()))
     if len(unreadable_images) > MOST_UNREADABLE * (image_count + len(unreadable_images)):
         message = "more than 5 % of the images have a format that Pillow cannot read; convert them to JPEG or PNG"
-        context.stop_unless_accepted("RowsLost", message, private=f"{describe_files(unreadable_images)} in {folder}")
+        context.stop_unless_accepted(
+            Fault.ROWS_LOST, message, private=f"{describe_files(unreadable_images)} in {folder}"
+        )
 
     if not images_of_classes:
         raise DataError(f"{folder} must be a folder with a subfolder of images for each class")

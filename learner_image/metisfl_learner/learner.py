@@ -39,7 +39,7 @@ from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import FaultError
 from metisfl_learner.prediction import Predictor, TrainedModel
 from metisfl_learner.private_training import PrivateTraining
-from metisfl_learner.tables.access import TableAccess, TablePartition, stopping_at_faults
+from metisfl_learner.tables.access import TableAccess, TablePartition
 from metisfl_learner.tables.splitting import EVALUATE_ON, Share
 from metisfl_learner.warnings.lost_state import StateWarnings
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
@@ -323,8 +323,7 @@ class LearnerContext:
             partition = TablePartition(place.index, place.count, partial(self.sources.fingerprints.add_rows, name))
         share = Share.of(held_out, fold)
 
-        warn = stopping_at_faults(self.warn, self.stop_unless_accepted)
-        table = self.tables.read(source, share, file_options, evaluate_on, self.logger, warn, partition)
+        table = self.tables.read(source, share, file_options, evaluate_on, self.logger, self.warn_or_stop, partition)
         self.person_ids.note_table(table)
         self.held_out_rows.note_table(table)
         return table
@@ -375,9 +374,15 @@ class LearnerContext:
 
         The arguments are those of `warn`. In a private study, a fault that depends on the rows is only logged.
         """
-        if self.warnings.stops(Fault(reason)):
-            raise FaultError(reason, message, private)
-        self.warn(reason, message, private=private)
+        fault = Fault(reason)
+        if self.warnings.stops(fault):
+            raise FaultError(fault, message, private)
+        self.warn(fault, message, private=private)
+
+    def warn_or_stop(self, reason: str, message: str, *, private: str = "") -> None:
+        """Report what a table's reader or a script's rank has found: stop if `reason` is a fault, and else warn."""
+        report = self.stop_unless_accepted if reason in Fault else self.warn
+        report(reason, message, private=private)
 
     def integer(self, name: str, default: int) -> int:
         """Return `parameters[name]` as an int, or `default` if that parameter is not set. Raises ParameterError if its

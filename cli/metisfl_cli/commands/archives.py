@@ -5,7 +5,14 @@ from pathlib import Path
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster, opened_run, target_argument, trust_option
+from metisfl_cli.options import (
+    cluster_options,
+    connected_cluster,
+    opened_run,
+    show_faults,
+    target_argument,
+    trust_option,
+)
 
 
 @click.command(short_help="Save a federation to an archive.")
@@ -39,12 +46,14 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
         name = run.name
         target = output or Path(f"{name}.tar")
         encrypted = run.encrypts_models
+        faults = run.faults()
         try:
             manifest, sha256 = run.save_archive(target)
         except OSError as error:
             raise click.ClickException(f"{target} cannot be written: {error.strerror or error}") from error
 
     click.echo(f"{target}: {manifest.content} of {name}, {size(target.stat().st_size)}, sha256 {sha256}")
+    show_faults(faults)
     if encrypted:
         click.echo("its models are encrypted, and it does not contain the model key: keep that, too", err=True)
 

@@ -8,7 +8,7 @@ import click
 
 from metisfl_cli.commands.key import key_option, read_key
 from metisfl_cli.lazy_group import LazyGroup
-from metisfl_cli.options import cluster_options, model_option, opened_run
+from metisfl_cli.options import cluster_options, model_option, opened_run, show_faults
 
 if TYPE_CHECKING:
     from metisfl.encryption.keys import ModelKey
@@ -90,6 +90,7 @@ def get(
     try:
         with copy_progress() as progress, opened_run(name, namespace, kube_context, progress=progress) as run:
             version = run.save_model(WantedModel(model_version, model), output, key)
+            faults = run.faults()
         file_bytes = output.stat().st_size
         encrypted = is_encrypted(output)
     except (DownloadError, EncryptionError) as error:
@@ -97,6 +98,7 @@ def get(
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     click.echo(f"{output}: {size(file_bytes)}")
+    show_faults(faults)
     if encrypted:
         command = shlex.join(["metisfl", "model", "decrypt", str(output), "--key", "FILE"])
         click.echo(f"the model is encrypted; to read it, run: {command}", err=True)

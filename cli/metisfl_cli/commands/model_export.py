@@ -15,7 +15,7 @@ from metisfl import faults
 from metisfl.text import listed
 from metisfl.user_code import given_class
 from metisfl_cli.extras import require
-from metisfl_cli.options import model_option
+from metisfl_cli.options import accept_diverged_option, model_option
 from metisfl_cli.parameters import parameters_option
 
 if TYPE_CHECKING:
@@ -81,6 +81,7 @@ _PREDICTION = {
 @click.option("--merge", is_flag=True, help="Merge adapters such as LoRA into their base model, and write all of it.")
 @click.option("--learner", metavar="NAME", help="Learner of the FILE, such as silo-a-0.  [default: the first one]")
 @click.option("--current-code", is_flag=True, help="Use the project's code, even if the run has a copy of its own.")
+@accept_diverged_option
 @parameters_option
 @click.pass_context
 def export(context: click.Context, /, files: tuple[Path, ...], **options: Any) -> None:
@@ -162,6 +163,7 @@ class _Request:
     merge: bool
     learner: str | None
     current_code: bool
+    accept: tuple[str, ...]
     parameters: dict[str, str]
 
     @property
@@ -206,7 +208,8 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
             run = chosen_model(run, chosen_file(run, version if run.is_dir() else request.version), model)
             model = None
         wanted = WantedModel(version, model)
-        result = context.with_resource(open_result(run, request.file, request.key, wanted, progress_lines()))
+        opening = open_result(run, request.file, request.key, wanted, progress_lines(), request.accept)
+        result = context.with_resource(opening)
         result = replace(result, is_chosen_by_name=request.model is not None)
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
@@ -221,6 +224,8 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
         )
     result.provenance.note_other_python(_notify)
     click.echo(f"exporting {result.name}" if is_archive or is_so_far else version_line(run))
+    for line in result.fault_warnings:
+        _notify(line)
     note_large_model(result, _notify)
     return result
 

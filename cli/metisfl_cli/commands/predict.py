@@ -11,7 +11,7 @@ import click
 
 from metisfl.display.status_line import status_line
 from metisfl_cli.extras import require
-from metisfl_cli.options import model_option
+from metisfl_cli.options import accept_diverged_option, model_option
 from metisfl_cli.parameters import parameters_option
 
 _LOADING = "loading the model and its code"
@@ -24,6 +24,7 @@ def _model_options[F: Callable[..., Any]](command: F) -> F:
         click.argument("data", type=click.Path(path_type=Path)),
         parameters_option,
         model_option,
+        accept_diverged_option,
         click.option(
             "--threshold",
             metavar="P",

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from metisfl_cli.options import cluster_options, opened_run
+from metisfl_cli.options import cluster_options, opened_run, show_faults
 
 if TYPE_CHECKING:
     from metisfl.api.analyses import AnalysesDocument
@@ -53,6 +53,7 @@ def results(
 
     with opened_run(name, namespace, kube_context, prefer_path=True) as run:
         document, expected = run.analyses()
+        show_faults(run.faults())
         try:
             rounded = run.publication() if publication else None
         except NoPublicationError as error:

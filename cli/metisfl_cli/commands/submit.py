@@ -108,11 +108,11 @@ def _next_step(applied: dict[str, Any], watches: bool) -> str:
     """Return a line that says what to do after submitting. It is empty if the command goes on to watch the run."""
     from metisfl.faults import next_step
     from metisfl.federation.names import controller_name
-    from metisfl_driver.cluster.formatting import condition, has_rounds, holds
+    from metisfl_driver.cluster.formatting import faults, has_rounds, holds
 
     name_arguments = f"{applied['metadata']['name']} -n {applied['metadata']['namespace']}"
     if holds(applied, "Failed"):
-        advice = next_step(condition(applied, "Failed").get("message", ""), f"metisfl retry {name_arguments}")
+        advice = next_step(faults(applied).stopped_by, f"metisfl retry {name_arguments}")
         return f"it has failed before; {advice}\n"
     if holds(applied, "Complete"):
         advice_with_rounds = ", and only continues if termination now allows more rounds; to train from the beginning"

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from metisfl.faults import Fault, stop_message
+from metisfl.faults import Fault, check
 from metisfl.host.files import TextError, read_text
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.fields import PARAMETER_KEY_PATTERN
@@ -70,9 +70,10 @@ def write_project(
             app = _ask_app(Path(scratch), components, config, nodes, own_aggregation)
     except OSError as error:
         raise click.ClickException(f"cannot copy the app: {error}") from error
-    if app.server.differences and Fault.APP_DIFFERS not in accept:
+    if app.server.differences:
         problem = "\n  - ".join(["the moved app may train differently than in Flower:", *app.server.differences])
-        raise click.ClickException(stop_message(Fault.APP_DIFFERS, problem, accept_with="add --accept AppDiffers"))
+        if stop := check(Fault.APP_DIFFERS, problem, accept, accept_with=f"add --accept {Fault.APP_DIFFERS}"):
+            raise click.ClickException(stop.message)
     is_in_place = folder.resolve() == app_folder
     parameters = _parameters(app, config)
     code = _code_files(app, components, config, None if is_in_place else app_folder)

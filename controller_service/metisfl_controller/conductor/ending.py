@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from metisfl.api import FederationState
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import FINAL_REASONS, WarningReason
-from metisfl.faults import Fault, stop_message
+from metisfl.faults import Fault, check, fault_in
 from metisfl.result import choose_result
 from metisfl.spec import FederationSpec
 from metisfl.spec.termination import MetricSource
@@ -123,11 +123,11 @@ class Ending:
         if not is_complete:
             committed.warnings.add(WarningReason.LOSS_HAS_RISEN, divergence)
             return outcome
-        if Fault.MODEL_DIVERGED in (self.specs.configuration.federation.spec.accept or ()):
-            committed.warnings.add(Fault.MODEL_DIVERGED, divergence)
-            return outcome
-        message = stop_message(Fault.MODEL_DIVERGED, divergence)
-        return replace(outcome, state=FederationState.FAILED, reason=RunReason.MODEL_DIVERGED, message=message)
+        if stop := check(Fault.MODEL_DIVERGED, divergence, self.specs.latest().accept):
+            failed = replace(outcome, state=FederationState.FAILED, reason=RunReason.MODEL_DIVERGED)
+            return replace(failed, message=stop.message, fault=stop.fault)
+        committed.warnings.add(Fault.MODEL_DIVERGED, divergence)
+        return outcome
 
     async def _outcome(self, command: m.End) -> Outcome:
         """Return the run's outcome, with the version to publish and the message for users.
@@ -154,4 +154,6 @@ class Ending:
             message=message,
             completed_at=self.runtime.clock(),
             published_version=published,
+            # A learner's fault arrives as the text of its failure.
+            fault=None if command.complete else command.fault or fault_in(message),
         )

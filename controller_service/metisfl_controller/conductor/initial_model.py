@@ -6,7 +6,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
-from metisfl.faults import Fault, stop_message
+from metisfl.faults import Fault, check
 from metisfl.spec import FederationSpec
 from metisfl.tables.preparation import later_training
 from metisfl.wire.model_files import preparation_in
@@ -66,10 +66,11 @@ class InitialModelAdoption:
         with ExitStack() as opened:
             for file in files:
                 opened.enter_context(file)
-            if problem := _date_moved_back(self.specs.in_effect(), files[0]):
-                self._report(m.InitialModelUnusable(stop_message(Fault.DATE_MOVED_BACK, problem)))
+            spec = self.specs.in_effect()
+            if stop := check(Fault.DATE_MOVED_BACK, _date_moved_back(spec, files[0]), spec.accept):
+                self._report(m.InitialModelUnusable(stop.message, stop.fault))
                 return
-            if is_from_a_federation(self.specs.in_effect().initial_model, files[0]):
+            if is_from_a_federation(spec.initial_model, files[0]):
                 self.privacy.cannot_know("spec.initialModel comes from another federation, whose ε is not included")
                 await self.warnings.save()
             self._report(await self.versions.adopt_given(files, layout, unsent, ties))
@@ -90,14 +91,14 @@ class InitialModelAdoption:
         self.delivery.notify()
 
 
-def _date_moved_back(spec: FederationSpec, file: BinaryIO) -> str | None:
-    """Describe the fault if the spec holds out a period on which the model in `file` was trained."""
-    if spec.table is None or Fault.DATE_MOVED_BACK in (spec.accept or ()):
-        return None
+def _date_moved_back(spec: FederationSpec, file: BinaryIO) -> str:
+    """Describe the problem if the spec holds out a period on which the model in `file` was trained; else empty."""
+    if spec.table is None:
+        return ""
     with suppress(ValueError, TypeError):  # A broken file is reported when the model is read.
         if date := later_training(preparation_in(read_header(file).metadata or {}), spec.table):
             return (
                 f"the initial model was trained on rows before {date}, and some of that period is now held out, so the "
                 f"metrics would be too good. Set table.time.heldOutFrom to {date} or later, or remove initialModel"
             )
-    return None
+    return ""

@@ -264,6 +264,7 @@ def _federation_document(
         state=state,
         reason=reason,
         message=message,
+        fault=outcome.fault if outcome else None,
         current_round=machine.round.number if machine.round else committed_rounds,
         protocol=spec.protocol.type,
         max_rounds=spec.termination.max_rounds if spec.kind.facts.has_rounds and not spec.parent else 0,

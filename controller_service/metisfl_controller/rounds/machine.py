@@ -25,8 +25,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence, Set
 
 from metisfl.api.reasons import RunReason
 from metisfl.extensions.loading import ExtensionError
+from metisfl.faults import Fault
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
+from metisfl_controller.rounds.bookkeeping.learners import Learners, SelectionFaultError, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
 from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.bookkeeping.selector import Selector
@@ -221,6 +222,8 @@ class Machine:
             try:
                 self._apply(event)
                 self._advance()
+            except SelectionFaultError as error:
+                self._fail(RunReason.SELECTION_FAILED, error.stop.message, error.stop.fault)
             except ExtensionError as error:
                 self._fail(RunReason.SELECTION_FAILED, str(error))
         commands = self._commands.copy()
@@ -255,8 +258,8 @@ class Machine:
                 self._initial.arrived()
                 self.phase = Phase.COMMITTING
                 self._commands.append(m.AdoptInitialModel(task))
-            case m.InitialModelUnusable(message):
-                self._fail(RunReason.INITIAL_MODEL_FAILED, message)
+            case m.InitialModelUnusable(message, fault):
+                self._fail(RunReason.INITIAL_MODEL_FAILED, message, fault)
             case m.UpdateVerified(task, report) if self.expects(task):
                 self._training.delivered(task, report, self._now)
             case m.UpdateRejected(task, why) if self.expects(task):
@@ -293,8 +296,8 @@ class Machine:
                 self._end(Conclusion(RunReason.PARENT_ENDED, message, complete))
             case m.Summing():
                 self._summing = event
-            case m.Concluded(complete, reason, message):
-                self._end(Conclusion(reason, message, complete))
+            case m.Concluded(complete, reason, message, fault):
+                self._end(Conclusion(reason, message, complete, fault))
             case m.PlanChanged(plan):
                 self._next_plan = plan
                 # Also during a round, which would otherwise wait for learners that were removed by scaling down.
@@ -588,8 +591,8 @@ class Machine:
         else:
             self._fail(reason, message)
 
-    def _fail(self, reason: RunReason, message: str) -> None:
-        self._end(Conclusion(reason, message, complete=False))
+    def _fail(self, reason: RunReason, message: str, fault: Fault | None = None) -> None:
+        self._end(Conclusion(reason, message, complete=False, fault=fault))
 
     def _end(self, conclusion: Conclusion, published: int | None = None) -> None:
         """End the federation, and publish the newest version unless another one is given."""
@@ -597,7 +600,9 @@ class Machine:
         self.phase = Phase.ENDED
         self._evaluation = None
         version = self.version if published is None else published
-        self._commands.append(m.End(conclusion.complete, conclusion.reason, conclusion.message, version))
+        self._commands.append(
+            m.End(conclusion.complete, conclusion.reason, conclusion.message, version, conclusion.fault)
+        )
 
     @property
     def _ending(self) -> Conclusion | None:

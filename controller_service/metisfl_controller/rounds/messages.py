@@ -71,6 +71,7 @@ class InitialModelUnusable:
     """The initial model in the spec cannot be read, or does not match the learners' model."""
 
     message: str
+    fault: Fault | None = None
 
 
 @dataclass(frozen=True)
@@ -255,6 +256,7 @@ class Concluded:
     complete: bool
     reason: RunReason
     message: str
+    fault: Fault | None = None
 
 
 @dataclass(frozen=True)
@@ -498,6 +500,7 @@ class End:
     reason: RunReason
     message: str
     published: int | None
+    fault: Fault | None = None
 
 
 Command = (

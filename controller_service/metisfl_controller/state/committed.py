@@ -48,8 +48,9 @@ class CommittedState:
         return snapshot
 
     async def keep_spec(self, spec: FederationSpec) -> None:
-        """Record the code, the parameters and the groups with which the coming rounds train. Raises StateError."""
+        """Record the code, parameters, accepted faults and groups of the coming rounds. Raises StateError."""
         await self.store_thread.run(lambda store: store.code_copies.record(spec))
+        await self.store_thread.run(lambda store: store.faults.record_accepted(spec.accept))
         await self.membership.save_first_groups(spec)
 
     async def close(self) -> None:

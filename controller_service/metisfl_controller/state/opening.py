@@ -20,6 +20,7 @@ from metisfl.spec.protocol import ProtocolType
 from metisfl.wire.model_files import is_of_mock_run
 from metisfl_controller.rounds.values.stage import Stage
 from metisfl_controller.state.database import connect, create_missing_tables, transaction
+from metisfl_controller.state.faults import FaultTables
 from metisfl_controller.state.inspection import RESTORE, check_file, check_history, is_damage
 from metisfl_controller.state.masked_sums import MaskedSums
 from metisfl_controller.state.models import remove_unfinished
@@ -254,6 +255,8 @@ def _continue_run(state: OpenedState, start: Start) -> None:
             (start.continue_before,),
         ).rowcount
         is_running = database.execute("SELECT 1 FROM federation WHERE state = ''").fetchone() is not None
+        if is_running and start.federation is not None:  # A command that only reads the state names none.
+            FaultTables(database).forget_stop()
         has_new_code = is_running and record_source(database, start.source_sha256)
         # If a learner's process has ended the run, the controller was stopped, and has recorded no end.
         has_earlier_model = database.execute(

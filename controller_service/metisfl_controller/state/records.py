@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from metisfl.archive.manifest import model_file
+from metisfl.faults import Fault
 from metisfl.local_baseline import BaselineRound
 from metisfl.wire.layout import Layout
 from metisfl.wire.limits import GLOBAL_MODEL
@@ -136,6 +137,8 @@ class Outcome:
     message: str
     completed_at: float
     published_version: int | None
+    fault: Fault | None = None
+    """The fault that has made it fail, if one has."""
 
 
 @dataclass(frozen=True)

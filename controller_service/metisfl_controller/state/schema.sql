@@ -15,6 +15,18 @@ CREATE TABLE IF NOT EXISTS federation (
   published_version INTEGER
 );
 
+-- The fault that has stopped the run at this time, or NULL if it has ended without one: see `state/faults.py`.
+CREATE TABLE IF NOT EXISTS stopped_by (
+  id           INTEGER PRIMARY KEY CHECK (id = 1),
+  fault        TEXT,
+  completed_at REAL
+);
+
+-- The values of spec.accept.
+CREATE TABLE IF NOT EXISTS accepted_faults (
+  fault TEXT PRIMARY KEY
+);
+
 -- The federations that had this state before, oldest first. Learners find their own state by these.
 CREATE TABLE IF NOT EXISTS earlier_uids (
   id  INTEGER PRIMARY KEY,

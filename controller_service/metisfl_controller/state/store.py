@@ -38,6 +38,7 @@ from metisfl_controller.state.code_copies import CodeCopies
 from metisfl_controller.state.data_sizes import ReportedSize, write_data_sizes
 from metisfl_controller.state.database import transaction
 from metisfl_controller.state.encryption import StoredEncryption
+from metisfl_controller.state.faults import FaultTables
 from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.history_writing import delete_metrics, insert_metrics, insert_reports, insert_round
 from metisfl_controller.state.inspection import RESTORE
@@ -155,6 +156,7 @@ class Store:
         self.spenders = SpenderTable(self._database, uid)
         self.partitions = PartitionTables(self._database, directory)
         self.code_copies = CodeCopies(self._database, code or CodeFiles())
+        self.faults = FaultTables(self._database)
         self.splits = SplitTable(self._database)
         self.statistics = StatisticsTables(self._database, uid)
         self.analyses = AnalysisTables(self._database)
@@ -189,7 +191,9 @@ class Store:
             unsent=self._versions.unsent(layout) if layout else ALL_SENT,
             latest=None if newest is None else self.history.version(newest),
             started_at=started_at,
-            outcome=Outcome(state, reason, message, completed_at, published) if state else None,
+            outcome=Outcome(state, reason, message, completed_at, published, self.faults.stopped_by())
+            if state
+            else None,
         )
 
     def best(self, *, stored: bool = True, last: int | None = None) -> BestVersion | None:
@@ -454,10 +458,12 @@ class Store:
             write_warnings(self._database, warnings)
 
     def record_outcome(self, outcome: Outcome) -> None:
-        self._database.execute(
-            "UPDATE federation SET state = ?, reason = ?, message = ?, completed_at = ?, published_version = ?",
-            (outcome.state, outcome.reason, outcome.message, outcome.completed_at, outcome.published_version),
-        )
+        with transaction(self._database):
+            self._database.execute(
+                "UPDATE federation SET state = ?, reason = ?, message = ?, completed_at = ?, published_version = ?",
+                (outcome.state, outcome.reason, outcome.message, outcome.completed_at, outcome.published_version),
+            )
+            self.faults.record_stop(outcome.fault)
 
     def _write_version_file(
         self,

@@ -7,11 +7,12 @@ so an older command line can watch a newer controller.
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
+from metisfl.faults import Fault
 from metisfl.result import choose_result
 from metisfl.text import plural
 from metisfl.time_limits import LONG_WORK_SECONDS
@@ -510,6 +511,10 @@ class FederationDocument(_Document):
     state: FederationState = Field(description=", ".join(FederationState))
     reason: str = Field(default="", description="Why it waits, completed or failed, as one of the reasons above")
     message: str = Field(default="", description="Human-readable explanation of the reason")
+    # A newer controller may name a fault that this release does not know.
+    fault: Annotated[Fault | None, BeforeValidator(lambda name: name if name in Fault else None)] = Field(
+        default=None, description="The [fault](warnings.md#faults) that has stopped the run; null if none has"
+    )
     current_round: int = Field(
         default=0, description="Number of the last committed round, plus one while a round is open"
     )

@@ -10,7 +10,7 @@ from enum import StrEnum
 from metisfl.api.documents import BestVersion, Caveat, FederationDocument, MetricValue, WarningDocument
 from metisfl.display.formatting import evaluators_name
 from metisfl.display.rows import examples_today
-from metisfl.faults import NAMES, Fault
+from metisfl.faults import Fault, RunFaults
 from metisfl.metrics.pooled import CELL_METRICS
 from metisfl.metrics.private import NoisyCounts
 from metisfl.metrics.tokens import UNKNOWN
@@ -198,11 +198,8 @@ def event_caveats(counts: NoisyCounts | None) -> list[Caveat]:
 
 def fault_caveats(accept: Iterable[Fault] | None, warnings: Iterable[WarningDocument]) -> list[Caveat]:
     """Return the caveat for the faults that the spec accepts, and for those that sites have accepted and reported."""
-    faults = NAMES.intersection([*(accept or ()), *(warning.reason for warning in warnings)])
-    if not faults:
-        return []
-    text = f"the result may be wrong, because the run went on despite {', '.join(sorted(faults))}"
-    return [Caveat(kind=CaveatKind.ACCEPTED_FAULTS, text=text)]
+    text = RunFaults.of(None, accept, (warning.reason for warning in warnings)).caveat
+    return [Caveat(kind=CaveatKind.ACCEPTED_FAULTS, text=text)] if text else []
 
 
 def result_facts(

@@ -11,7 +11,7 @@ from metisfl.exits import POLICY_REFUSAL, UNUSABLE_DATA
 from metisfl.faults import next_step
 from metisfl.text import shortened, with_reason
 from metisfl_driver.cluster import operator_state
-from metisfl_driver.cluster.formatting import condition, details, holds, other_manager, since, state_loss
+from metisfl_driver.cluster.formatting import condition, details, faults, holds, other_manager, since, state_loss
 
 Json = Mapping[str, Any]
 
@@ -222,7 +222,7 @@ def _advice(found: ClusterFindings) -> list[str]:
     reasons = dict.fromkeys(reason for problem in _conditions_with_problems(found) for reason in _advice_keys(problem))
     lines = [ADVICE[reason] for reason in reasons if reason in ADVICE]
     if holds(found.federation, "Failed") and "parent" not in found.federation["spec"]:
-        lines.append(next_step(condition(found.federation, "Failed").get("message", ""), "metisfl retry NAME -n NS"))
+        lines.append(next_step(faults(found.federation).stopped_by, "metisfl retry NAME -n NS"))
     return [
         line.replace("NAME", metadata["name"]).replace("NS", metadata["namespace"]) for line in dict.fromkeys(lines)
     ]

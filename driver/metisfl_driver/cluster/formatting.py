@@ -5,10 +5,11 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from metisfl.api import Caveat
-from metisfl.display.caveats import result_facts
+from metisfl.display.caveats import CaveatKind, result_facts
 from metisfl.display.formatting import duration, evaluators_name
 from metisfl.display.intervals import supported_digits
 from metisfl.display.rows import rows_facts
+from metisfl.faults import RunFaults, fault_in
 from metisfl.federation.groups import group_name
 from metisfl.spec.federation import MANAGER
 from metisfl.spec.kinds import kind_of
@@ -46,6 +47,14 @@ def has_ended(federation: Json) -> bool:
     This is False until the operator has seen its last edit, because that edit may continue the run.
     """
     return is_current(federation) and (holds(federation, "Complete") or holds(federation, "Failed"))
+
+
+def faults(federation: Json) -> RunFaults:
+    """Return the faults that the status names, in the condition Failed and among the result's caveats."""
+    failure = condition(federation, "Failed").get("message", "") if holds(federation, "Failed") else ""
+    caveats = federation.get("status", {}).get("result", {}).get("caveats", [])
+    accepted = next((caveat["text"] for caveat in caveats if caveat["kind"] == CaveatKind.ACCEPTED_FAULTS), "")
+    return RunFaults.of_caveats(fault_in(failure), accepted)
 
 
 def is_expired(federation: Json) -> bool:

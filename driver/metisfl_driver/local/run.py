@@ -15,7 +15,7 @@ from metisfl.api import FederationDocument, FederationState
 from metisfl.api.changes import EndingDocument
 from metisfl.display.formatting import training_time
 from metisfl.exits import LearnerExit
-from metisfl.faults import needs_new_run
+from metisfl.faults import Fault, fault_in
 from metisfl.host.disks import IS_FULL, TOO_SMALL, DiskError
 from metisfl.host.files import write_text
 from metisfl.launcher.interrupts import Interrupted, Interrupts
@@ -44,6 +44,7 @@ class Failure:
     process: FailedProcess | None = None
     of_script: bool = False
     """The federation has ended, but a script has not finished."""
+    fault: Fault | None = None
 
 
 def run_federation(
@@ -137,7 +138,8 @@ def _ending_document(
 ) -> EndingDocument:
     """Say how the run ends, and where its files are."""
     outcome = _ending(record.document if record else None, failure, session.unsaved, seconds=0)
-    can_continue = not (outcome.complete or needs_new_run(outcome.failure_text))
+    needs_new_run = outcome.fault is not None and outcome.fault.needs_new_run
+    can_continue = not (outcome.complete or needs_new_run)
     return EndingDocument(
         state="Complete" if outcome.complete else "Failed",
         message=outcome.message or outcome.reason,
@@ -216,7 +218,9 @@ def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
         session.follow()
         session.wait_for_learners()
     except ProcessFailedError as error:
-        return Failure(str(error), FailedProcess(error.name, error.log, tuple(error.lines)))
+        has_fault = error.name in supervisor.ended_with(LearnerExit.FAULT)
+        fault = fault_in("\n".join(error.lines)) if has_fault else None
+        return Failure(str(error), FailedProcess(error.name, error.log, tuple(error.lines)), fault=fault)
     except RunFailedError as error:
         process = _first_failed([error.process], supervisor)
         return Failure(str(error), process, of_script=isinstance(error, ScriptUnfinishedError))
@@ -260,7 +264,7 @@ def conclude(
             "final": outcome.final,
             "ending": outcome.message or outcome.reason,
             "warnings": warnings,
-            "document": record.document.model_copy(update={"warnings": warnings}),
+            "document": record.document.model_copy(update={"warnings": warnings, "fault": outcome.fault}),
             "restarts": restarts,
             "seconds": seconds,
             "versions": installed_versions(),
@@ -286,12 +290,15 @@ def _ending(document: FederationDocument | None, failure: Failure | None, unsave
     if failure is not None and (document is None or failure.of_script or not document.state.final):
         # Resuming the run starts the scripts again, and gives them the published model.
         reason = SCRIPT_UNFINISHED if document and failure.of_script else "ProcessFailed"
-        outcome = unfinished(reason=reason, message=failure.message, failed_process=failure.process)
+        outcome = unfinished(
+            reason=reason, message=failure.message, failed_process=failure.process, fault=failure.fault
+        )
     elif document is None:
         outcome = unfinished(reason="NoAnswer", message="the controller did not answer at the end")
     else:
         is_complete = document.state is FederationState.COMPLETE
         outcome = Outcome(is_complete, document.state.final, document.reason, document.message, 0, seconds)
+        outcome = replace(outcome, fault=document.fault or (failure.fault if failure and not is_complete else None))
     if unsaved and document and document.state is FederationState.COMPLETE:
         # The run has not ended, so that resuming it saves the model.
         return unfinished(reason="ModelNotSaved", message=unsaved, failed_process=outcome.failed_process)

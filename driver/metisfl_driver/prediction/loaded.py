@@ -6,7 +6,7 @@ import os
 import shutil
 import sys
 import warnings
-from collections.abc import Iterator, Mapping, Sequence, Sized
+from collections.abc import Collection, Iterator, Mapping, Sequence, Sized
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -34,11 +34,15 @@ def load(
     current_code: bool = False,
     key: str | os.PathLike[str] | None = None,
     model: str | None = None,
+    accept: Collection[str] = (),
 ) -> LoadedModel:
     """Load the result of a run once, for many predictions. **This executes the run's code.** The arguments are those of
     `predict`. Raises PredictionError."""
-    with opened_request(run, parameters, analysis, project, key, is_current=current_code, model=model) as request:
-        loaded = LoadedModel(request)
+    request = opened_request(
+        run, parameters, analysis, project, key, is_current=current_code, model=model, accept=accept
+    )
+    with request as opened:
+        loaded = LoadedModel(opened)
     _warn_of(loaded.notes)
     return loaded
 
@@ -81,7 +85,7 @@ class LoadedModel:
         self._process = SharedProcess()
         self._is_closed = False
 
-        notes: list[str] = []
+        notes = list(result.fault_warnings)
         try:
             with self._process.reserved(self._launch) as process:
                 description = process.load(self._load, _listener(notes))

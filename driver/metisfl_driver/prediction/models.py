@@ -3,7 +3,7 @@
 import os
 import re
 import shlex
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import islice, permutations
@@ -81,12 +81,13 @@ def opened_request(
     *,
     is_current: bool,
     model: str | None = None,
+    accept: Collection[str] = (),
     progress: Progress = unreported,
 ) -> Iterator[ModelRequest]:
     """Yield the request for the arguments of `metisfl.predict`. Raises PredictionError."""
     project_path = Path(project) if project else None
     key_file = Path(key) if key else None
-    with open_result(Path(run), project_path, key_file, WantedModel("result", model), progress) as result:
+    with open_result(Path(run), project_path, key_file, WantedModel("result", model), progress, accept) as result:
         yield ModelRequest(result, dict(parameters or {}), analysis, is_current)
 
 

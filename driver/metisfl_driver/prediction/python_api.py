@@ -3,13 +3,14 @@
 import os
 import sys
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, TextIO
 
+from metisfl import faults
 from metisfl.display.formatting import printable
 from metisfl.host.garbage import rare_collections, skip_collections_at_exit
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
@@ -53,6 +54,7 @@ def predict(
     key: str | os.PathLike[str] | None = None,
     threshold: float | None = None,
     model: str | None = None,
+    accept: Collection[str] = (),
 ) -> Predictions:
     """Predict for new data with the result of a run, as `metisfl predict` does. **This executes the run's code.**
 
@@ -69,11 +71,15 @@ def predict(
     - `threshold`: the probability from which the second of two classes is predicted. By default, the more probable
       class is.
     - `model`: one of the named models of the run's rule, or "global". It is required if the result has named models.
+    - `accept`: pass `["ModelDiverged"]` to use the result of a run that has failed with that fault, which is otherwise
+      refused.
 
     Each call loads the model in a child process, and threads take turns. For many calls, use `load`. Notes and warnings
     go to standard error. Raises PredictionError, and then leaves a CSV file unchanged.
     """
-    request = opened_request(run, parameters, analysis, project, key, is_current=current_code, model=model)
+    request = opened_request(
+        run, parameters, analysis, project, key, is_current=current_code, model=model, accept=accept
+    )
     return predict_once(request, data, output, threshold, owns_process=False)
 
 
@@ -88,6 +94,7 @@ def evaluate(
     key: str | os.PathLike[str] | None = None,
     threshold: float | None = None,
     model: str | None = None,
+    accept: Collection[str] = (),
     by: Sequence[str] = (),
     importance: bool = False,
 ) -> Scores:
@@ -95,7 +102,9 @@ def evaluate(
     arguments are those of `predict`. A table needs the target column, and a folder of images a subfolder for each
     class. `by` names columns for whose values the metrics are also computed, and `importance` ranks the inputs.
     Raises PredictionError."""
-    request = opened_request(run, parameters, analysis, project, key, is_current=current_code, model=model)
+    request = opened_request(
+        run, parameters, analysis, project, key, is_current=current_code, model=model, accept=accept
+    )
     return evaluate_once(request, data, threshold, by, importance=importance, owns_process=False)
 
 
@@ -116,6 +125,8 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False, model
     with _model_file(Path(run), model, notify) as (file, provenance):
         if confinement_of(file):
             notify("warning: this program runs the study's code without the site's confinement")
+        for line in provenance.faults().warnings:
+            notify(line)
         if model is None:
             warn_of_global_model(str(file), file, notify)
         provenance.note_other_python(notify)
@@ -138,7 +149,7 @@ def _model_file(run: Path, model: str | None, notify: Notify) -> Iterator[tuple[
             notify(f"note: the run was continued after it saved {file}, which lacks the later rounds")
         yield file, Provenance.of_model(file)
         return
-    with open_result(run, None, None, WantedModel("result", model)) as result:
+    with open_result(run, None, None, WantedModel("result", model), accept=faults.NAMES) as result:
         assert result.model is not None
         notify(f"using {result.name}")
         yield result.model, result.provenance
@@ -182,6 +193,8 @@ def evaluate_once(
 def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_process: bool) -> Iterator[Answers]:
     notify = _notifier()
     notify(f"using {request.result.full_name}")
+    for line in request.result.fault_warnings:
+        notify(line)
     if labelled and request.coverage_note:
         notify(request.coverage_note)
     note_large_model(request.result, notify)

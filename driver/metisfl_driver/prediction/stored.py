@@ -3,7 +3,7 @@
 import shlex
 import sys
 import tarfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -19,6 +19,7 @@ from metisfl.display.rows import coverage_of, partial_coverage
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
+from metisfl.faults import Fault, RunFaults, check
 from metisfl.host.downloads import DownloadError
 from metisfl.host.progress import Progress, is_large, unreported
 from metisfl.launcher.parent import temporary_folder
@@ -120,6 +121,19 @@ class Provenance:
     def copy(self) -> CodeCopy | None:
         return self.history.copy_of(self.version)
 
+    def faults(self) -> RunFaults:
+        """Read the faults of the run in whose folder the result is. Raises PredictionError."""
+        try:
+            return FolderRun(self.folder.root).faults() if self.folder else RunFaults()
+        except RunAccessError as error:
+            raise PredictionError(str(error)) from error
+
+    @property
+    def precedes_result(self) -> bool:
+        """Whether the run's summary shows that this version is older than the run's result."""
+        result = self.record.document.result_version if self.record else None
+        return self.version is not None and result is not None and self.version < result
+
     @property
     def is_untrained(self) -> bool:
         """Whether the run's summary shows that this version is untrained. Files of release 0.7.0 do not say so."""
@@ -177,6 +191,9 @@ class StoredResult:
     is_chosen_by_name: bool = False
     """Whether the user has said which of a version's models this is."""
 
+    fault_warnings: Sequence[str] = ()
+    """The lines about the run's faults, which whoever uses the result must show."""
+
     @property
     def full_name(self) -> str:
         """`name`, and which named model this is, if the file says so."""
@@ -207,11 +224,12 @@ def open_result(
     key_file: Path | None,
     wanted: WantedModel = RESULT,
     progress: Progress = unreported,
+    accept: Collection[str] = (),
 ) -> Iterator[StoredResult]:
     """Yield the result in a run's folder, in an archive or in a model's file. Raises PredictionError.
 
     `project` is a folder or its Federation file. The wanted version only counts for an archive, and for a run that has
-    not ended.
+    not ended. A model that has diverged is refused, unless `accept` has that fault.
     """
     if not path.exists():
         raise PredictionError(f"{path} does not exist; name the output folder of a run, an archive or a model's file")
@@ -222,10 +240,13 @@ def open_result(
             if path.is_file() and tarfile.is_tarfile(path):
                 with closing(ArchiveRun(path, progress)) as archive:
                     result = _result_in_archive(archive, project or Path.cwd(), key_file, wanted, stack)
+                    faults = archive.faults()
             elif is_unfinished(path):
                 result = _result_so_far(FolderRun(path, progress), path, project, key_file, wanted, stack)
+                faults = result.provenance.faults()
             else:
                 result = _result_in_files(path, project, wanted.name)
+                faults = result.provenance.faults()
         except OSError as error:
             raise PredictionError(f"{error.filename or path} cannot be read: {error.strerror or error}") from error
         except (RunAccessError, RunFolderError, ArchiveError, ModelChoiceError) as error:
@@ -234,8 +255,19 @@ def open_result(
             raise PredictionError(f"the model in {path} is damaged: {error}") from error
         except (EncryptionError, ModelKeyError) as error:
             raise PredictionError(str(error)) from None
-        result = replace(result, is_chosen_by_name=wanted.name is not None)
+        _refuse_diverged(result, faults, accept)
+        result = replace(result, is_chosen_by_name=wanted.name is not None, fault_warnings=faults.warnings)
         yield replace(result, project=result.project.parent) if result.project.is_file() else result
+
+
+def _refuse_diverged(result: StoredResult, faults: RunFaults, accept: Collection[str]) -> None:
+    """Raise PredictionError if the run has failed because this model has diverged, and the user has not accepted it."""
+    fault = faults.stopped_by
+    if fault is not Fault.MODEL_DIVERGED or result.provenance.precedes_result:
+        return
+    problem = f"{result.name} is probably unusable, because its loss is not finite or has more than doubled in the run"
+    if stop := check(fault, problem, accept, accept_with=f'add --accept {fault}, or in Python accept=["{fault}"]'):
+        raise PredictionError(stop.message)
 
 
 def is_unfinished(path: Path) -> bool:

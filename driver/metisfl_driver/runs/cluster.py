@@ -15,6 +15,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.archive import ArchiveError, Manifest
 from metisfl.display.work import work_lines
 from metisfl.encryption.keys import ModelKey
+from metisfl.faults import RunFaults
 from metisfl.federation.default_masks import as_running
 from metisfl.host.progress import Progress
 from metisfl.spec import SpecError, parse_federation
@@ -67,6 +68,9 @@ class ClusterRun(Run):
     def status_lines(self) -> list[str]:
         resource = self.status_json()
         return formatting.details(resource, self._absent_sites(resource))
+
+    def faults(self) -> RunFaults:
+        return formatting.faults(self.status_json())
 
     def _absent_sites(self, resource: Json) -> str:
         """Name the sites that are away, and since when. Only the controller knows that."""

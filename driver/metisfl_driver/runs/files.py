@@ -15,6 +15,7 @@ from metisfl.archive import ArchiveError, Manifest, unpack
 from metisfl.archive.history import stored_code, stored_results, stored_statistics
 from metisfl.archive.manifest import HISTORY
 from metisfl.encryption.keys import ModelKey
+from metisfl.faults import RunFaults
 from metisfl.host.progress import Progress, ReportingReader, unreported
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.wire.model_choice import WantedModel
@@ -75,6 +76,10 @@ class ArchiveRun(StoredRun):
             stored = stored_results(self._state / HISTORY)
             results = {name: json.loads(result) for name, result in stored.items() if result is not None}
             return AnalysesDocument.model_validate(results), list(stored)
+
+    def faults(self) -> RunFaults:
+        with self.store() as store:
+            return store.faults.read()
 
     def code(self) -> CodeHistory:
         if self._code is None:

@@ -22,7 +22,7 @@ from metisfl.api.transport import ControllerApiError, HttpTransport, Response, h
 from metisfl.archive import ArchiveError, Manifest, verify
 from metisfl.archive.manifest import HISTORY, MODELS
 from metisfl.display.work import work_lines
-from metisfl.faults import next_step
+from metisfl.faults import RunFaults, next_step
 from metisfl.host.downloads import save
 from metisfl.host.progress import Progress, reported, unreported
 from metisfl.spec import Federation, SpecError, load_federation
@@ -31,6 +31,7 @@ from metisfl.text import listed
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.wire.model_files import final_file, read_version
 from metisfl_controller.state.database import temporary_copy
+from metisfl_controller.state.faults import FaultTables
 from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.records import StateError
 from metisfl_driver.cluster.sites import site_states
@@ -209,7 +210,24 @@ class FolderRun(StoredRun):
         command = continuing_command(self.folder, f"metisfl resume {self}")
         if status.state == INTERRUPTED:
             return [*lines, f"continue with: {command}"]
-        return [*lines, next_step("\n".join(lines), command)]
+        return [*lines, next_step(self.faults().stopped_by, command)]
+
+    def faults(self) -> RunFaults:
+        from metisfl.sites.comparison import Comparison
+
+        if (record := self.record()) and not self.has_unsaved_models():
+            return record.faults
+        if not self.folder.history.is_file():  # A site only gets the model of a complete run, and its caveats.
+            comparison = Comparison.read(self.folder.root)
+            return RunFaults.of_caveats(None, comparison.remark or "") if comparison else RunFaults()
+        try:
+            with closing(temporary_copy(self.folder.root)) as history:
+                stored = FaultTables(history).read()
+        except sqlite3.Error as error:
+            raise RunAccessError(f"the run in {self} cannot be read: {error}") from error
+        # The history of release 0.11.0 lacks spec.accept.
+        accept = self.federation.spec.accept if self.folder.federation.is_file() else None
+        return RunFaults.of(stored.stopped_by, accept, stored.accepted)
 
     def follow(self) -> tuple[list[str], bool]:
         from rich.console import Console
@@ -319,6 +337,9 @@ class FolderRun(StoredRun):
         spec = self.federation.spec
         try:
             with self.store() as store:
+                # Only the summary has a fault that has stopped a learner's process.
+                store.faults.record_stop(store.faults.stopped_by() or self.faults().stopped_by)
+                store.faults.record_accepted(spec.accept)
                 learners = {name for record in store.history.rounds() for name in (*record.contributed, *record.lost)}
                 plan = plan_of(self.folder.partitions.current(spec), spec, learners)
                 with closing(export(store, self.name, self.identity.uid, plan)) as archive:

@@ -5,6 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from metisfl.faults import RunFaults
 from metisfl_driver.runs import NoStatisticsError, RunAccessError
 
 if TYPE_CHECKING:
@@ -64,6 +65,10 @@ class Run:
     def log(self, learner: str | None, *, follow: bool, tail: int, previous: bool, raw: bool) -> Iterator[str]:
         """Yield the last `tail` lines of a learner's or the controller's log, and with `follow` also new text."""
         raise self._lacks("logs")
+
+    def faults(self) -> RunFaults:
+        """Return the fault that has stopped the run, and the accepted ones, as far as they are stored."""
+        return RunFaults()
 
     # ---- documents
 

@@ -126,8 +126,8 @@ class SubmittedFederation:
             with closing(display_for(Console(), quiet=not progress)) as display:
                 resource = Watch(ClusterSource(self._cluster, self.name), display).run(timeout)
             if formatting.holds(resource, "Failed"):
-                failure = formatting.main_condition(resource)
-                raise RunError(f"{failure}\n{next_step(failure, 'retry()')}")
+                advice = next_step(formatting.faults(resource).stopped_by, "retry()")
+                raise RunError(f"{formatting.main_condition(resource)}\n{advice}")
             if self._earlier_end is not None and resource["status"].get("completionTime") == self._earlier_end:
                 self._warn_of_earlier_result(resource)
 

@@ -3,7 +3,6 @@
 from typing import TYPE_CHECKING, NoReturn
 
 from metisfl_learner.learner import Learner, LearnerContext, ParameterError, TrainingTask, Weights
-from metisfl_learner.tables.access import stopping_at_faults
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_reader.options import FileOptions
 
@@ -42,8 +41,7 @@ class StatisticsLearner(Learner):
 def analysed_rows(context: LearnerContext) -> AnalysedRows:
     """Return the rows of the file that the parameter `data` names. Raises as `TableAccess.analysed_rows` does."""
     options = FileOptions().overridden_by(context.parameters)
-    warn = stopping_at_faults(context.warn, context.stop_unless_accepted)
-    return context.tables.analysed_rows(_file(context), options, context.logger, warn)
+    return context.tables.analysed_rows(_file(context), options, context.logger, context.warn_or_stop)
 
 
 def _file(context: LearnerContext) -> str:

@@ -9,6 +9,7 @@ import math
 from collections.abc import Collection
 from difflib import get_close_matches
 
+from metisfl.faults import Fault
 from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.learner import LearnerContext, TrainingTask
 
@@ -62,7 +63,7 @@ def check_setting(
         return
     message = f"training.{_FIELDS[name]} has no effect, because {cause}"
     if own:
-        context.stop_unless_accepted("SettingOverridden", f"{message}; remove that field, or use the same value")
+        context.stop_unless_accepted(Fault.SETTING_OVERRIDDEN, f"{message}; remove that field, or use the same value")
     else:
         warn_of_ignored(context, name, message)
 
@@ -120,7 +121,7 @@ class ParameterCheck:
         for name in unread:
             for meant in get_close_matches(name, not_set, n=1, cutoff=_MISSPELT):
                 self._context.stop_unless_accepted(
-                    "ParameterMisspelt",
+                    Fault.PARAMETER_MISSPELT,
                     f"the parameter {name} has no effect, and the learner uses its default for {meant}; rename it",
                 )
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 
+from metisfl.faults import Fault
 from metisfl_learner.checks.ignored_settings import check_setting, given_settings
 from metisfl_learner.checks.lost_steps import has_lost_steps
 from metisfl_learner.checks.notes import log_once
@@ -151,7 +152,7 @@ def _asked_terms(task: TrainingTask) -> list[str]:
 
 def _stop_without_terms(context: LearnerContext, terms: list[str], cause: str) -> None:
     names = " and ".join(_TERMS[term] for term in terms)
-    context.stop_unless_accepted("TermNotApplied", f"the model was trained without {names}: {cause}")
+    context.stop_unless_accepted(Fault.TERM_NOT_APPLIED, f"the model was trained without {names}: {cause}")
 
 
 def _differ(one: Array, other: Array) -> bool:

@@ -13,6 +13,7 @@ import numpy as np
 from xxhash import xxh3_64_intdigest
 
 from metisfl.exits import ConfidentialError, DataError
+from metisfl.faults import Fault
 from metisfl.text import plural
 from metisfl_learner.image_sets.files import CACHE_BYTES, ImageFiles
 from metisfl_learner.image_sets.index import Entry, ImageIndex
@@ -183,7 +184,7 @@ def _divide(keys: Mapping[Path, int], place: PartitionPlace, *, in_turn: bool) -
 def _stop_if_many_unreadable(context: LearnerContext, unreadable: int, images: int) -> None:
     if unreadable > MOST_UNREADABLE * images:
         message = "more than 5 % of the images cannot be read; replace or remove those that the learner's log names"
-        context.stop_unless_accepted("RowsLost", message, private=f"{unreadable} of {images}")
+        context.stop_unless_accepted(Fault.ROWS_LOST, message, private=f"{unreadable} of {images}")
 
 
 def _readable(

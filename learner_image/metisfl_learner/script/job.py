@@ -15,7 +15,6 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from metisfl import faults
 from metisfl.exits import ConfidentialError, DataError
 from metisfl.user_code.script_command import SLOWER_FACTOR, Command, has_cancel_limit
 from metisfl.variables import LearnerVariable, inherited
@@ -265,10 +264,7 @@ class Job:
         """Report what the ranks have found. Raises FaultError, because only the learner knows what is accepted."""
         for name in set(files).intersection(map(warnings_name, range(self._ranks))):
             for reason, message in self.exchange.read(name).items():
-                if reason in faults.NAMES:
-                    self._context.stop_unless_accepted(reason, message)
-                else:
-                    self._context.warn(reason, message)
+                self._context.warn_or_stop(reason, message)
 
     def _note_parameters(self, files: list[str]) -> None:
         """Record which parameters the ranks have read. A script whose release does not say may have read all."""

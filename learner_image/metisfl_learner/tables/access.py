@@ -7,7 +7,6 @@ from os import PathLike, fspath
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
-from metisfl import faults
 from metisfl.disclosure import persons
 from metisfl.faults import Warn
 from metisfl.host.extras import TABLES, lacking
@@ -454,16 +453,6 @@ class TableAccess:
             return
         if self.reports_units:
             warn_of_suspects(list(map(repr, suspects)), warn)
-
-
-def stopping_at_faults(warn: Warn, stop_unless_accepted: Warn) -> Warn:
-    """Return the `warn` for reading a learner's table, which treats a reason that is a `Fault` as one."""
-
-    def report(reason: str, message: str, *, private: str = "") -> None:
-        handle = stop_unless_accepted if reason in faults.NAMES else warn
-        handle(reason, message, private=private)
-
-    return report
 
 
 def _why_one_sided(split: TableSplit, spec: TableSpec) -> str:

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 import numpy as np
 
+from metisfl.faults import Fault
 from metisfl.wire.input_names import CLASSES
 from metisfl_learner.checks.predictions import TRANSFORMED_INPUTS, Comparison, HeldOutRows
 from metisfl_learner.context.parameters import unobserved
@@ -62,7 +63,7 @@ class PredictorCheck:
             return Comparison(problem=problem)
         if comparison.problem:
             try:
-                self._context.stop_unless_accepted("PredictorDiffers", f"{_NOT_REPRODUCED}: {comparison.problem}")
+                self._context.stop_unless_accepted(Fault.PREDICTOR_DIFFERS, f"{_NOT_REPRODUCED}: {comparison.problem}")
             except FaultError as error:
                 raise LearnerError(str(error)) from error
         return comparison

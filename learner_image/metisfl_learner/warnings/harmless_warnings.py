@@ -4,34 +4,36 @@ That a warning occurs is an answer without noise. So a reason belongs here only 
 Every other warning stays in the site's log, including one that is added later.
 """
 
+from metisfl.faults import Fault
+
 _FROM_CODE_OR_SETTINGS = {
-    "AppDiffers",
-    "ParameterMisspelt",
-    "SettingOverridden",
-    "ExamplesShared",
+    Fault.APP_DIFFERS,
+    Fault.PARAMETER_MISSPELT,
+    Fault.SETTING_OVERRIDDEN,
+    Fault.EXAMPLES_SHARED,
     "BaselineWithheld",
     "BatchNormInMicroBatches",
     "DefaultSettingUsed",
     "EarlierLayout",
     "EvaluatedInTrainingMode",
     "EvaluationStateLost",
-    "Float16Optimizer",
-    "GlobalModelIgnored",
-    "LightningHooksIgnored",
-    "LossIsSum",
+    Fault.FLOAT16_OPTIMIZER,
+    Fault.GLOBAL_MODEL_IGNORED,
+    Fault.LIGHTNING_HOOKS_IGNORED,
+    Fault.LOSS_IS_SUM,
     "NoMetricsLogged",
     "OptimizerChanged",
-    "ParameterNotInState",
+    Fault.PARAMETER_NOT_IN_STATE,
     "ParameterNotRead",
     "ScoresNotMasked",
     "SettingIgnored",
-    "StatisticsInParameters",
+    Fault.STATISTICS_IN_PARAMETERS,
     "StepsNotObserved",
-    "TermNotApplied",
+    Fault.TERM_NOT_APPLIED,
     "TrainedOutsideModel",
 }
 _FROM_MACHINE_OR_FILES = {
-    "AppFilesShared",
+    Fault.APP_FILES_SHARED,
     "BudgetRecordLost",
     "DatasetShared",
     "ExamplesRepeated",  # only between learners on the controller's own machine
@@ -63,18 +65,18 @@ HARMLESS = frozenset(_FROM_CODE_OR_SETTINGS | _FROM_MACHINE_OR_FILES | _FROM_WHA
 
 ABOUT_VALUES = frozenset(
     {
-        "PredictorDiffers",
-        "RowsLost",
+        Fault.PREDICTOR_DIFFERS,
+        Fault.ROWS_LOST,
         "AccuracyLeftOut",
         "AmbiguousClassAxis",
         "CalibrationMerged",
         "ClassesBalancedLocally",
-        "ClassesDiffer",
+        Fault.CLASSES_DIFFER,
         "CodeDiffers",
         "ColumnConstant",
         "ExamplesNotCounted",
-        "FrozenTensorChanged",
-        "HeldOutExamplesTrained",
+        Fault.FROZEN_TENSOR_CHANGED,
+        Fault.HELD_OUT_EXAMPLES_TRAINED,
         "IntegersRounded",
         "LocalBaselineFailed",
         "LossInMicroBatches",
@@ -84,7 +86,7 @@ ABOUT_VALUES = frozenset(
         "ScalerDoesNotFit",
         "SiteDifferencesIgnored",
         "TaskRepeated",
-        "UnitsDiffer",
+        Fault.UNITS_DIFFER,
         "ValuesBeyondBounds",
         "ValuesDiffer",
         "ValuesMissing",
@@ -94,6 +96,6 @@ ABOUT_VALUES = frozenset(
 """The other built-in warnings of a learner. The values or lengths of examples decide whether they occur."""
 
 ABOUT_VALUES_IN_STORED_LISTS = frozenset(
-    {"ExamplesOneAtATime", "MetricsDropped", "NegativeTargets", "RowsDropped", "UnlabelledTestSplit"}
+    {"ExamplesOneAtATime", "MetricsDropped", Fault.NEGATIVE_TARGETS, "RowsDropped", "UnlabelledTestSplit"}
 )
 """Further such reasons, which the stored list of an aggregator's group can have."""

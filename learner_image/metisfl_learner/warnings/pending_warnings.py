@@ -3,6 +3,7 @@
 import re
 from dataclasses import dataclass
 
+from metisfl.faults import Fault
 from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
 from metisfl_learner.warnings.harmless_warnings import HARMLESS
 
@@ -77,7 +78,7 @@ class PendingWarnings:
             )
         return previous is None or previous.message != message
 
-    def stops(self, fault: str) -> bool:
+    def stops(self, fault: Fault) -> bool:
         """Return whether a fault must stop the learner. It must not if that would reveal something about the rows."""
         return fault not in self._accept and not self._withholds(fault)
 

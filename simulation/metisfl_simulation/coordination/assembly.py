@@ -17,6 +17,7 @@ from metisfl.display.formatting import compiling
 from metisfl.display.progress_lines import ProgressLines
 from metisfl.display.warnings import WIDENED_NOTE, NewWarnings
 from metisfl.extensions.loading import ExtensionError
+from metisfl.faults import fault_in
 from metisfl.federation.earlier_defaults import began_with_earlier_defaults, with_earlier_defaults
 from metisfl.federation.sources import Sources
 from metisfl.federation.terms import is_plain_mean, transport_of
@@ -330,6 +331,7 @@ class Coordination:
             rounds=latest.version if latest else 0,
             seconds=time.monotonic() - self._began,
             interrupted=interrupted,
+            fault=fault_in(message),  # A client's fault arrives as the text of its failure.
             warnings=list(committed.warnings) if committed else [],
             shown_warnings=self._warnings.shown,
         )

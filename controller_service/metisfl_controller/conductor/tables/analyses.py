@@ -17,7 +17,7 @@ from metisfl.api.analyses import (
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.extensions.analysis import AnalysisError
-from metisfl.faults import Fault, stop_message
+from metisfl.faults import Fault, check
 from metisfl.federation.terms import table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
@@ -66,7 +66,7 @@ class Analyses(SumsHost[Asked]):
         """The results so far. It is replaced when there is another one."""
         self._entries = {entry.name: entry for entry in spec.analyses}
         self._table = table
-        self._accept = spec.accept or ()
+        self._accept = spec.accept
         self._census = CensusOf(spec.analyses, table)
         self._masked = spec.has_secure_aggregation
         self._declaration = table_of(spec) + analyses_json(spec.analyses)
@@ -118,9 +118,8 @@ class Analyses(SumsHost[Asked]):
     async def _run(self) -> None:
         """Run the analyses that have no result yet, and end the federation. An analysis that fails does not keep the
         later ones from running, unless a contributor is missing."""
-        if self._repeated_rows and not self.has_begun and Fault.ROWS_REPEATED not in self._accept:
-            message = stop_message(Fault.ROWS_REPEATED, self._repeated_rows)
-            self._connections.handle(m.Concluded(False, RunReason.ANALYSIS_FAILED, message))
+        if not self.has_begun and (stop := check(Fault.ROWS_REPEATED, self._repeated_rows, self._accept)):
+            self._connections.handle(m.Concluded(False, RunReason.ANALYSIS_FAILED, stop.message, stop.fault))
             return
 
         failures = []
@@ -346,10 +345,11 @@ class Analyses(SumsHost[Asked]):
     def _conclusion(self) -> m.Concluded:
         """Return the end of a federation in which each analysis has a result."""
         without_estimates = self.document.without_estimates()
-        if without_estimates and Fault.ESTIMATES_MISSING not in self._accept:
+        if without_estimates:
             causes = [f"{name}: {_cause(self.document.root[name])}" for name in without_estimates]
             problem = f"no estimates for {'; '.join(shortened(causes, 3))}. Correct spec.analyses, and resume"
-            return m.Concluded(False, RunReason.ANALYSIS_FAILED, stop_message(Fault.ESTIMATES_MISSING, problem))
+            if stop := check(Fault.ESTIMATES_MISSING, problem, self._accept):
+                return m.Concluded(False, RunReason.ANALYSIS_FAILED, stop.message, stop.fault)
 
         count = len(self._entries)
         noun = "analysis" if count == 1 else "analyses"

@@ -3,14 +3,21 @@
 from collections.abc import Callable, Set
 
 from metisfl.api.documents import LearnerActivity
-from metisfl.extensions.loading import ExtensionError
-from metisfl.faults import Fault, stop_message
+from metisfl.faults import Fault, Stop, check
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.bookkeeping.selector import Selector
 from metisfl_controller.rounds.bookkeeping.sites import Sites
 from metisfl_controller.rounds.values.names import by_number as by_number
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
+
+
+class SelectionFaultError(Exception):
+    """A fault keeps the participants of a round from being selected."""
+
+    def __init__(self, stop: Stop) -> None:
+        super().__init__(stop.message)
+        self.stop = stop
 
 
 class Learners:
@@ -51,12 +58,12 @@ class Learners:
         """Select the participants of a round from the ready learners, and tell the others to wait.
 
         The policy selects `extra` learners more than it needs. The ready learners in `also` are added, and then further
-        ones until there are `at_least`. Returns them in natural order. Raises ExtensionError.
+        ones until there are `at_least`. Returns them in natural order. Raises ExtensionError and SelectionFaultError.
         """
         # Before the first round, learners have reported no metrics of training.
         if round > 1 and (problem := self.selector.remark(self.ready)):
-            if Fault.SELECTION_METRIC_MISSING not in self.accept:
-                raise ExtensionError(stop_message(Fault.SELECTION_METRIC_MISSING, problem))
+            if stop := check(Fault.SELECTION_METRIC_MISSING, problem, self.accept):
+                raise SelectionFaultError(stop)
             self.emit(m.Warn(Fault.SELECTION_METRIC_MISSING, problem))
 
         chosen = {*self.selector.choose(self.ready, round, extra), *(also & self.ready.keys())}

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from metisfl.api.reasons import RunReason
-from metisfl.faults import Fault, stop_message
+from metisfl.faults import Fault, check
 from metisfl.metrics.pooled import CELL_METRICS
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
@@ -119,9 +119,8 @@ class Termination:
         if not self._record(observed):
             return None
         missing = self._missing_metric(observed)
-        if missing and Fault.TERMINATION_METRIC_MISSING not in self._plan.accept:
-            message = stop_message(Fault.TERMINATION_METRIC_MISSING, missing)
-            return Conclusion(RunReason.TERMINATION_METRIC_MISSING, message, complete=False)
+        if stop := check(Fault.TERMINATION_METRIC_MISSING, missing, self._plan.accept):
+            return Conclusion(RunReason.TERMINATION_METRIC_MISSING, stop.message, complete=False, fault=stop.fault)
         self.accepted_missing_metric = missing
         conclusions = [
             self._judge(watch, observed.version)

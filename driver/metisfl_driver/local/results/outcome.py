@@ -17,7 +17,7 @@ from metisfl.display.formatting import best_text, duration, evaluators_name
 from metisfl.display.held_out import held_out_text
 from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import closing_lines
-from metisfl.faults import next_step
+from metisfl.faults import Fault, next_step
 from metisfl.spec import SpecError
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
@@ -79,6 +79,8 @@ class Outcome:
     report: Path | None = None
 
     interrupted: bool = False
+    fault: Fault | None = None
+    """The fault that has stopped the run, if one has."""
     failed_process: FailedProcess | None = None
     refused_by: FailedProcess | None = None
     """A learner whose site's policy has refused something, whether or not that has ended the run."""
@@ -92,11 +94,6 @@ class Outcome:
         if self.interrupted:
             return INTERRUPTED_EXIT
         return 0 if self.complete else 1
-
-    @property
-    def failure_text(self) -> str:
-        """The message, and the end of the failed process's log."""
-        return "\n".join([self.message, *(self.failed_process.lines if self.failed_process else ())])
 
     def as_json(self) -> dict[str, object]:
         """The summary that `--json` prints. Its metrics and its model are those of the run's result."""
@@ -115,6 +112,7 @@ class Outcome:
             "best": self._best_as_json(),
             "reason": self.reason,
             "message": self.message,
+            "fault": self.fault,
             "report": str(self.report) if self.report else None,
         }
         if self.record and self.record.document.result_version is not None:
@@ -293,7 +291,7 @@ def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> lis
     if outcome.interrupted:
         lines.append(f"continue with: {resume_command}")
     elif not outcome.complete:
-        lines.append(next_step(outcome.failure_text, resume_command))
+        lines.append(next_step(outcome.fault, resume_command))
     return lines
 
 

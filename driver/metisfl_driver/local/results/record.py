@@ -30,6 +30,7 @@ from metisfl.api.rounds import read_rounds
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.caveats import caveats_of
 from metisfl.display.formatting import training_time
+from metisfl.faults import RunFaults
 from metisfl.spec import Federation, SpecError, parse_federation
 from metisfl_driver.local.results.upgrading import upgraded_document, upgraded_statistics
 
@@ -120,6 +121,12 @@ class RunRecord(BaseModel):
     @property
     def caveats(self) -> list[Caveat]:
         return caveats_of(self.document, has_stopped=True)
+
+    @property
+    def faults(self) -> RunFaults:
+        """The fault that has stopped the run, and the accepted ones. Raises SpecError."""
+        warned = (warning.reason for warning in self.warnings)
+        return RunFaults.of(self.document.fault, self.federation.spec.accept, warned)
 
     @property
     def is_untrained(self) -> bool:

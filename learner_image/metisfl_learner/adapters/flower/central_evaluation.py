@@ -9,6 +9,7 @@ from collections.abc import Callable
 from numbers import Real
 from typing import Any
 
+from metisfl.faults import Fault
 from metisfl_learner.adapters.flower.server_probe import ProbedServer
 from metisfl_learner.adapters.flower.strategies import own_server_methods
 from metisfl_learner.learner import LearnerContext
@@ -43,7 +44,7 @@ def watched_evaluate_fn(probed: ProbedServer, context: LearnerContext) -> Callab
 
     def report(round: int, event: str) -> None:
         if not 0 < context.timeline.max_rounds <= round:
-            context.warn("AppDiffers", f"{event}, but here the training goes on as before; {_ADVICE}")
+            context.warn(Fault.APP_DIFFERS, f"{event}, but here the training goes on as before; {_ADVICE}")
 
     def evaluate(round: int, *arguments: Any) -> Any:
         earlier, before = _settings(probed), _settings(probed)  # The app's config may change whenever it is asked for.

@@ -11,6 +11,7 @@ from flwr.app import MessageType
 from flwr.client import Client, NumPyClient
 from flwr.clientapp import ClientApp
 
+from metisfl.faults import Fault
 from metisfl.wire.tensor_files import DTYPES
 from metisfl_learner.adapters.buffers import buffers
 from metisfl_learner.adapters.common import metric_names
@@ -104,7 +105,9 @@ class FlowerLearner(Learner):
         if context.evaluator:
             self.__evaluate_fn = evaluate_fn or self.__node.server_evaluate_fn()
         elif server is not None and server.differences:
-            context.stop_unless_accepted("AppDiffers", f"not carried over from Flower: {'; '.join(server.differences)}")
+            context.stop_unless_accepted(
+                Fault.APP_DIFFERS, f"not carried over from Flower: {'; '.join(server.differences)}"
+            )
         self._last_reported_examples = 0
         self._task = TrainingTask(round=0, epochs=1, batch_size=_BATCH_WITHOUT_TASK, learning_rate=0.0, seed=0)
         """The latest training task, whose settings evaluations get too. Before the first, it has placeholders."""
@@ -144,7 +147,7 @@ class FlowerLearner(Learner):
         seed_generators(self.context, task.seed)
         if self.__schedule_end and max(task.round, task.max_rounds) > self.__schedule_end:
             message = f"the app's schedule stops in round {self.__schedule_end}; move the app again with more rounds"
-            self.context.stop_unless_accepted("AppDiffers", message)
+            self.context.stop_unless_accepted(Fault.APP_DIFFERS, message)
         asked = with_explicit_settings(task)
         self._task = self._rounded_to_epochs(asked)
 
@@ -275,7 +278,7 @@ class FlowerLearner(Learner):
         has_built_in_rule = bool(reply.weights) and not self.__node.exchanges_values
         if reply.fraction and (has_metrics or has_built_in_rule):
             self.context.stop_unless_accepted(
-                "AppDiffers",
+                Fault.APP_DIFFERS,
                 f'the client\'s weight "{next(iter(reply.fraction))}" is not a whole number, so its metrics are '
                 "weighted otherwise than in Flower, and so is its update unless the project has flower_rule.py; "
                 "let all clients multiply the weight by one factor that makes it whole",

@@ -4,6 +4,7 @@ import os
 from functools import cache
 from pathlib import Path
 
+from metisfl.faults import Fault
 from metisfl_learner.learner import LearnerContext
 
 
@@ -11,7 +12,7 @@ def stop_at_shared_files(context: LearnerContext) -> None:
     """Stop if relative paths lead into the original app, as they do in the projects that release 0.9.0 has written."""
     if cause := _why_shared(Path.cwd()):
         message = f"what the app saves may overwrite the original app's files: {cause}"
-        context.stop_unless_accepted("AppFilesShared", message)
+        context.stop_unless_accepted(Fault.APP_FILES_SHARED, message)
 
 
 @cache

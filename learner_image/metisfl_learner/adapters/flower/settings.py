@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from pydantic.alias_generators import to_camel
 
+from metisfl.faults import Fault
 from metisfl.training_names import FIELDS, field_named, is_number_of_rounds, parameter_value, setting_named
 from metisfl_learner.checks.ignored_settings import (
     DEFAULT_BATCH_SIZE,
@@ -141,7 +142,7 @@ class Settings:
         if all(setting.is_uncertain for setting in defaults.values()):
             self._context.warn("DefaultSettingUsed", message)
         else:
-            self._context.stop_unless_accepted("AppDiffers", message)
+            self._context.stop_unless_accepted(Fault.APP_DIFFERS, message)
 
     def warn_of_unread_fields(self, task: TrainingTask) -> None:
         """Warn of the fields that the Federation sets, even to their defaults, and whose values the client lacks."""

@@ -6,6 +6,7 @@ from typing import Any
 import jax
 import numpy as np
 
+from metisfl.faults import Fault
 from metisfl.wire.layout import SIXTEEN_BITS
 from metisfl_learner.adapters.columns import column_names
 from metisfl_learner.adapters.common import ExampleMeans, class_labels, joined, keeps_optimizer
@@ -249,7 +250,7 @@ class JaxLearner(Learner):
             self._private_steps.check(start)
         if isinstance(self._params, Mapping) and "batch_stats" in self._params:
             self.context.stop_unless_accepted(
-                "StatisticsInParameters",
+                Fault.STATISTICS_IN_PARAMETERS,
                 "`params` contains batch_stats, so training does not update them as running statistics; pass them as "
                 "`state`",
             )

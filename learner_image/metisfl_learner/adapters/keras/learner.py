@@ -7,6 +7,7 @@ from typing import Any
 import keras
 import numpy as np
 
+from metisfl.faults import Fault
 from metisfl_learner.adapters.common import class_labels, joined, keeps_optimizer
 from metisfl_learner.adapters.keras import evaluation_size, examples, metrics
 from metisfl_learner.adapters.keras.batches import TrainingData
@@ -140,7 +141,7 @@ class KerasLearner(Learner):
             self.context.warn("AccuracyLeftOut", f"the metric 'accuracy' is not reported: {self._accuracy_fault}")
         if _underflows_in_float16(self.model) and not self.context.evaluator:
             self.context.stop_unless_accepted(
-                "Float16Optimizer",
+                Fault.FLOAT16_OPTIMIZER,
                 "the model has float16 variables, in which the optimizer's squared gradients become 0, so its steps "
                 "are far too large or NaN; build the model with the policy 'mixed_float16' or 'float32', and load the "
                 "same weights",

@@ -8,6 +8,7 @@ from sklearn.exceptions import ConvergenceWarning
 from sklearn.linear_model import ElasticNet
 from sklearn.utils.class_weight import compute_class_weight
 
+from metisfl.faults import Fault
 from metisfl_learner.learner import Array, LearnerContext
 
 _OFFSET_SHARE = 0.1
@@ -22,7 +23,7 @@ def iterate(context: LearnerContext, estimator: Any, x: Any, y: Array, iteration
     and raises FaultError if it cannot."""
     if getattr(estimator, "solver", None) == "liblinear":
         context.stop_unless_accepted(
-            "GlobalModelIgnored",
+            Fault.GLOBAL_MODEL_IGNORED,
             "solver 'liblinear' ignores the global model, so the result is the mean of models that each site has "
             "fitted alone, and further rounds change nothing; use solver 'lbfgs' or 'saga'",
         )

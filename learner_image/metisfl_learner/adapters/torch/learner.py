@@ -11,6 +11,7 @@ from typing import Any
 import torch
 from torch import nn
 
+from metisfl.faults import Fault
 from metisfl.metrics.pooled import PERPLEXITY, sums_of
 from metisfl_learner.adapters.common import is_undefined
 from metisfl_learner.adapters.evaluation_size import evaluation_size
@@ -230,7 +231,7 @@ class TorchLearner(ModuleLearner):
             TorchLearner.set_examples(self, train, test)  # A subclass may use this name for another purpose.
         if loss is None and hasattr(model, "training_step") and hasattr(model, "configure_optimizers"):
             context.stop_unless_accepted(
-                "LightningHooksIgnored",
+                Fault.LIGHTNING_HOOKS_IGNORED,
                 f"TorchLearner only calls forward() of {type(model).__name__}, and ignores its training_step(), "
                 "validation_step() and configure_optimizers(). metisfl_learner.adapters.lightning.LightningLearner "
                 "runs them. To train without them, pass `loss`",

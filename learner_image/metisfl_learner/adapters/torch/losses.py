@@ -8,6 +8,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from metisfl.faults import Fault
 from metisfl_learner.adapters.torch.classification import ClassificationCall, ClassificationCalls, label_accuracy
 from metisfl_learner.adapters.torch.default_loss import DefaultLoss
 from metisfl_learner.adapters.torch.labels import IGNORED
@@ -113,7 +114,7 @@ class BatchLoss:
         self.ignored_label = loss.ignored_label
         if _is_sum(function, loss):
             self._stop(
-                "LossIsSum",
+                Fault.LOSS_IS_SUM,
                 "the loss has reduction='sum', and the learner expects a mean: the reported loss grows with the batch "
                 "size, and micro_batch_size makes the gradients too small. Use reduction='mean'",
             )

@@ -9,6 +9,7 @@ import numpy as np
 import torch
 from torch import nn
 
+from metisfl.faults import Fault
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.stepped import about_unsent, stepped_tensors
@@ -210,7 +211,7 @@ class ModuleLearner(Learner):
                 yield self._train.for_training(task, 0)
 
         if unsent := tensors_outside(self.model, stepped.values()):
-            self.context.stop_unless_accepted("ParameterNotInState", about_unsent(unsent))
+            self.context.stop_unless_accepted(Fault.PARAMETER_NOT_IN_STATE, about_unsent(unsent))
         if self._personal is not None:
             self._personal.keep()
         if not self._constants:
@@ -218,7 +219,7 @@ class ModuleLearner(Learner):
         constants = checksums(constant_tensors(self._refresh_structure(), self._roles))
         if changed_names := changed(self._constants, constants):
             self.context.stop_unless_accepted(
-                "FrozenTensorChanged",
+                Fault.FROZEN_TENSOR_CHANGED,
                 f"training has changed '{changed_names[0]}', which is frozen and not sent in each round, so the "
                 "metrics are not those of the final model; pass send='all'",
             )

@@ -10,6 +10,7 @@ import torch
 from torch import nn
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
+from metisfl.faults import Fault
 from metisfl.wire.layout import TensorSpec
 from metisfl_learner.adapters.stepped import trained_by, warn_of_unsent
 from metisfl_learner.adapters.torch.generators import DeviceGenerator, accelerators_of
@@ -190,7 +191,7 @@ class ScriptModule:
         shards.reshard(self._module)
         shards.require_loadable(self._module)
         if shards.has_stale_shard(self._module):
-            self.warnings["GlobalModelIgnored"] = (
+            self.warnings[Fault.GLOBAL_MODEL_IGNORED] = (
                 "FSDP2 computes with an old copy of a parameter, which ignores the optimiser and the global model; "
                 "with tied embeddings, make the size of the vocabulary a multiple of the number of ranks"
             )

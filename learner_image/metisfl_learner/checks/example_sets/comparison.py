@@ -7,6 +7,7 @@ import math
 
 import numpy as np
 
+from metisfl.faults import Fault
 from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
 from metisfl_learner.checks.example_sets.fingerprints import Fingerprints
 from metisfl_learner.learner import LearnerContext
@@ -26,7 +27,7 @@ def compare_train_and_test(examples: LearnerExamples, context: LearnerContext) -
     compare_classes(examples.train, examples.test, "the held-out examples", context)
     if count := shared_examples(examples.test, examples.train):
         context.stop_unless_accepted(
-            "HeldOutExamplesTrained",
+            Fault.HELD_OUT_EXAMPLES_TRAINED,
             "held-out examples are also training examples, so the metrics are too good; divide the data into two "
             "separate sets",
             private=f"{count} of {examples.test.count}",
@@ -54,12 +55,12 @@ def compare_with_peer(examples: LearnerExamples, peer: LearnerExamples, name: st
     remedy = "give each learner its own data, or divide it by context.partition_of() with a fixed seed"
     if shared_examples(examples.train, peer.train) or shared_examples(peer.train, examples.train):
         context.stop_unless_accepted(
-            "ExamplesShared",
+            Fault.EXAMPLES_SHARED,
             f"this learner and {name} train on the same examples, which therefore count several times; {remedy}",
         )
     if shared_examples(examples.test, peer.train) or shared_examples(peer.test, examples.train):
         context.stop_unless_accepted(
-            "HeldOutExamplesTrained",
+            Fault.HELD_OUT_EXAMPLES_TRAINED,
             f"of this learner and {name}, one trains on examples that the other holds out, so the metrics are too "
             f"good; {remedy}",
         )
@@ -70,7 +71,7 @@ def compare_classes(train: ExampleSet, other: ExampleSet, other_name: str, conte
     for label, (own, theirs) in enumerate(zip(train.classes, other.classes, strict=False)):
         if own != theirs:
             context.stop_unless_accepted(
-                "ClassesDiffer",
+                Fault.CLASSES_DIFFER,
                 f"the training examples and {other_name} number their classes differently, so the metrics are wrong; "
                 "give all data sets the same list of classes, including those of which they have no example",
                 private=f"label {label} is '{own}' and '{theirs}'",

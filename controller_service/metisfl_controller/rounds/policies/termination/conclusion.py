@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason
+from metisfl.faults import Fault
 from metisfl.spec.termination import MetricSource
 
 
@@ -14,6 +15,8 @@ class Conclusion:
     message: str
     complete: bool = True
     """False if the federation has failed."""
+    fault: Fault | None = None
+    """The fault that is the cause of the failure, if one is."""
 
 
 STOPPED_WITHOUT_MODEL = Conclusion(RunReason.STOPPED, "a user stopped the run before there was a model", complete=False)

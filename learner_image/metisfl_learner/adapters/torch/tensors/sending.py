@@ -7,6 +7,7 @@ from typing import Literal
 import torch
 from torch import Tensor, nn
 
+from metisfl.faults import Fault
 from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in_state, parameters_outside_state
 from metisfl_learner.adapters.torch.tensors.quantized import scale_names, weight_of
 from metisfl_learner.adapters.torch.tensors.shards import is_sharded
@@ -104,7 +105,7 @@ def stop_at_missing_parameters(module: nn.Module, stop: Callable[[str, str], obj
     names = [name for name, parameter in parameters_outside_state(module).items() if parameter.requires_grad]
     if names:
         stop(
-            "ParameterNotInState",
+            Fault.PARAMETER_NOT_IN_STATE,
             f"parameter '{names[0]}' needs a gradient, but was not found in the model's state_dict(), so it is not "
             "federated as a parameter; change state_dict() only when you save the model, and choose tensors with send",
         )
@@ -113,7 +114,7 @@ def stop_at_missing_parameters(module: nn.Module, stop: Callable[[str, str], obj
 def stop_at_other_values(name: str, stop: Callable[[str, str], object]) -> None:
     """Call `stop` with the fault that the module's own loading code has given the tensor `name` other values."""
     stop(
-        "GlobalModelIgnored",
+        Fault.GLOBAL_MODEL_IGNORED,
         f"after load_state_dict(), '{name}' does not have the values of the global model, so training and metrics are "
         "those of another model; check the model's code for loading, and keep tensors at the site with send",
     )
