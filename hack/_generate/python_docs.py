@@ -54,6 +54,7 @@ _INTERNAL = {
         "frozen_scales",
         "plain_mean",
         "stop_unless_accepted",
+        "warn_or_stop",
         "widens_16_bits",
         "wrapped_name",
     ),

@@ -195,7 +195,7 @@ class Coordination:
         try:
             await Simulation(scenario, conductor, learners, self._clock, self._tally, traffic).run()
         except LearnerEndedError as error:
-            failure = Failure(str(error))
+            failure = Failure(str(error), fault=fault_in(str(error)))
         if scenario.training and scenario.rotates:
             sample = f"at most {scenario.capacity:,} of {len(scenario.clients):,}"
             self._send(Note(f"the clients' metrics are those of a sample, because {sample} are connected at once"))
@@ -331,7 +331,7 @@ class Coordination:
             rounds=latest.version if latest else 0,
             seconds=time.monotonic() - self._began,
             interrupted=interrupted,
-            fault=fault_in(message),  # A client's fault arrives as the text of its failure.
+            fault=fault_in(message),
             warnings=list(committed.warnings) if committed else [],
             shown_warnings=self._warnings.shown,
         )

@@ -148,6 +148,7 @@ async def test_a_metric_that_nobody_reports_stops_the_run_until_that_is_accepted
     misspelt = {"best": {**LOSS, "metric": "los"}}
     found = await run(tmp_path, document(3, evaluation=misspelt))
     assert (found["state"], found["reason"], found["committedRounds"]) == ("Failed", "TerminationMetricMissing", 1)
+    assert found["fault"] == "TerminationMetricMissing"
     assert "evaluation.best depends on los, which learners do not report; choose one of loss" in found["message"]
 
     reopen(tmp_path)
@@ -159,11 +160,12 @@ async def test_a_metric_that_nobody_reports_stops_the_run_until_that_is_accepted
 async def test_a_result_whose_loss_has_doubled_fails_until_that_is_accepted(tmp_path):
     found = await run(tmp_path, document(7))
     assert (found["state"], found["reason"], found["warnings"]) == ("Failed", "ModelDiverged", [])
+    assert found["fault"] == "ModelDiverged"
     assert "A repair needs a new run. To go on anyway, add ModelDiverged to the list spec.accept" in found["message"]
 
     reopen(tmp_path)
     found = await run(tmp_path, document(7, accept=["ModelDiverged"]))
-    assert (found["state"], found["result"]["version"]) == ("Complete", 7)
+    assert (found["state"], found["fault"], found["result"]["version"]) == ("Complete", None, 7)
     assert [each["kind"] for each in found["caveats"]] == ["AcceptedFaults"]
 
 

@@ -1,8 +1,14 @@
 """A fault stops a run, which continues after the fault has been accepted."""
 
 import json
+from contextlib import closing
 
 import pytest
+
+from metisfl.faults import Fault, RunFaults
+from metisfl_controller.state.database import temporary_copy
+from metisfl_controller.state.faults import FaultTables
+from metisfl_driver.runs.folder import FolderRun
 
 LEARNER = """
 from line_learner import LineLearner
@@ -35,6 +41,7 @@ def test_a_stopped_run_continues_with_a_caveat_once_its_fault_is_accepted(start_
     assert "add UnitsDiffer to the list spec.accept" in said
     assert "after fixing this, start a new run; only if you accept the fault instead, continue with" in said
     assert "Traceback" not in said
+    assert FolderRun(stopped.output).faults() == RunFaults(Fault.UNITS_DIFFER)
 
     resumed = start_real(*options, "--resume", "--set=accept=[UnitsDiffer]")
     assert resumed.finish()[0] == 0, resumed.printed()
@@ -42,3 +49,5 @@ def test_a_stopped_run_continues_with_a_caveat_once_its_fault_is_accepted(start_
     assert "the run went on despite UnitsDiffer" in resumed.printed()
     assert "7000" not in json.dumps(summary["warnings"])
     assert "UnitsDiffer" in [warning["reason"] for warning in summary["warnings"]]
+    with closing(temporary_copy(resumed.output)) as history:  # This is all that an archive from a cluster has.
+        assert FaultTables(history).read() == RunFaults(None, frozenset([Fault.UNITS_DIFFER]))

@@ -34,6 +34,9 @@ _FOLDER = Path(__file__).parent
 STORED_0_1 = _FOLDER / "stored_0_1.tar.gz"
 STORED_0_2_DEV = _FOLDER / "stored_0_2_dev.tar.gz"
 STORED_0_2 = _FOLDER / "stored_0_2.tar.xz"
+FAULTS_0_11 = _FOLDER / "faults_0_11.tar.xz"
+"""Runs of 0.11.0 on `rows.csv`, without their keys. `diverged` has failed with ModelDiverged, and `accepted` has
+accepted that. Both have an archive. In `round` and `constructor`, the learner has stopped there with UnitsDiffer."""
 ARCHIVES = {
     version: _FOLDER / f"stored_{version.removesuffix('.0').replace('.', '_')}.tar.xz" for version in since("0.3.0")
 }

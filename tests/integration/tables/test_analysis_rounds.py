@@ -545,6 +545,7 @@ async def test_replicas_that_read_one_table_stop_the_study_unless_it_accepts_tha
     async with federation_of(tmp_path / "stopped", 2, spec) as (_, api):
         status = await status_when(api, lambda status: status["state"] == "Failed")
     assert status["message"].startswith("RowsRepeated: several learners have the same parameter data")
+    assert status["fault"] == "RowsRepeated"
 
     async with federation_of(tmp_path, 2, spec | {"accept": ["RowsRepeated"]}) as (start, api):
         await asyncio.gather(*map(start, range(2)))

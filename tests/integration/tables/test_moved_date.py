@@ -36,3 +36,4 @@ async def test_the_date_cannot_move_back_into_the_training_of_the_initial_model(
     status = await forecast(tmp_path / "second", date, initialModel=initial, accept=accept)
     assert status.state is (FederationState.FAILED if stops else FederationState.COMPLETE)
     assert ("DateMovedBack: the initial model was trained on rows before 2021-09-01" in status.message) is stops
+    assert status.fault == ("DateMovedBack" if stops else None)

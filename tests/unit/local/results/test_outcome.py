@@ -1,7 +1,6 @@
 """What a run tells at its end."""
 
 import json
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -9,10 +8,10 @@ import pytest
 from metisfl import find_model
 from metisfl.api import MetricValue, PrivacyDocument, ResultDocument, TrainedOn, WarningDocument
 from metisfl.display.warnings import NewWarnings
-from metisfl.faults import stop_message
+from metisfl.faults import Fault, stop_message
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.comparison import compare
-from metisfl_driver.local.results.outcome import FailedProcess, Outcome, result_lines
+from metisfl_driver.local.results.outcome import Outcome, result_lines
 from metisfl_driver.local.results.record import RunRecord, upgraded
 from metisfl_driver.local.run import conclude, interrupted
 from tests.support.local_samples import by_evaluators, federation_document, learner, overfitted, record, rounds
@@ -67,12 +66,9 @@ def test_a_run_that_can_go_on_says_how(tmp_path: Path, final: bool, interrupted:
 
 
 @pytest.mark.parametrize(("fault", "resumes"), [("ModelDiverged", False), ("UnitsDiffer", False), ("RowsLost", True)])
-@pytest.mark.parametrize("is_logged", [False, True], ids=["controller", "learner"])
-def test_a_repair_is_only_resumed_if_that_can_work(tmp_path: Path, fault: str, resumes: bool, is_logged: bool) -> None:
-    said = stop_message(fault, "something is wrong")
-    outcome = Outcome(complete=False, final=True, reason="", message=said, rounds=3, seconds=1.0)
-    if is_logged:
-        outcome = replace(outcome, message="a-0 ended", failed_process=FailedProcess("a-0", tmp_path, (said,)))
+def test_a_repair_is_only_resumed_if_that_can_work(tmp_path: Path, fault: str, resumes: bool) -> None:
+    said = stop_message(Fault(fault), "something is wrong")
+    outcome = Outcome(complete=False, final=True, reason="", message="", rounds=3, seconds=1.0, fault=Fault(fault))
     advice = result_lines(outcome, RunFolder(tmp_path), "resume")[-1]
     assert advice.startswith("after fixing this, continue" if resumes else "after fixing this, start a new run")
     assert ("new run" in said) != resumes
