@@ -2,10 +2,18 @@
 
 import sqlite3
 from collections.abc import Iterable
+from contextlib import closing
+from pathlib import Path
 
 from metisfl.api import FederationState
 from metisfl.faults import Fault, RunFaults, fault_in
-from metisfl_controller.state.database import transaction
+from metisfl_controller.state.database import temporary_copy, transaction
+
+
+def stored_faults(directory: Path) -> RunFaults:
+    """Read the faults in a state directory of any release, without changing it. Raises sqlite3.Error."""
+    with closing(temporary_copy(directory)) as history:
+        return FaultTables(history).read()
 
 
 class FaultTables:

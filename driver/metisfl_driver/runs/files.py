@@ -19,6 +19,7 @@ from metisfl.faults import RunFaults
 from metisfl.host.progress import Progress, ReportingReader, unreported
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.wire.model_choice import WantedModel
+from metisfl_controller.state.faults import stored_faults
 from metisfl_controller.state.records import StateError
 from metisfl_driver.runs import RunAccessError
 from metisfl_driver.runs.interface import Run
@@ -78,8 +79,8 @@ class ArchiveRun(StoredRun):
             return AnalysesDocument.model_validate(results), list(stored)
 
     def faults(self) -> RunFaults:
-        with self.store() as store:
-            return store.faults.read()
+        with self._reading():
+            return stored_faults(self._state)
 
     def code(self) -> CodeHistory:
         if self._code is None:
@@ -111,5 +112,5 @@ class ArchiveRun(StoredRun):
             yield
         except OSError as error:
             raise RunAccessError(f"{self} cannot be read: {error.strerror or error}") from error
-        except (ArchiveError, ValueError) as error:
+        except (ArchiveError, sqlite3.Error, ValueError) as error:
             raise RunAccessError(f"{self} is not a usable archive: {error}") from error

@@ -31,7 +31,7 @@ from metisfl.text import listed
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.wire.model_files import final_file, read_version
 from metisfl_controller.state.database import temporary_copy
-from metisfl_controller.state.faults import FaultTables
+from metisfl_controller.state.faults import stored_faults
 from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.records import StateError
 from metisfl_driver.cluster.sites import site_states
@@ -221,8 +221,7 @@ class FolderRun(StoredRun):
             comparison = Comparison.read(self.folder.root)
             return RunFaults.of_caveats(None, comparison.remark or "") if comparison else RunFaults()
         try:
-            with closing(temporary_copy(self.folder.root)) as history:
-                stored = FaultTables(history).read()
+            stored = stored_faults(self.folder.root)
         except sqlite3.Error as error:
             raise RunAccessError(f"the run in {self} cannot be read: {error}") from error
         # The history of release 0.11.0 lacks spec.accept.

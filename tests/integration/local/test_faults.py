@@ -1,13 +1,11 @@
 """A fault stops a run, which continues after the fault has been accepted."""
 
 import json
-from contextlib import closing
 
 import pytest
 
 from metisfl.faults import Fault, RunFaults
-from metisfl_controller.state.database import temporary_copy
-from metisfl_controller.state.faults import FaultTables
+from metisfl_controller.state.faults import stored_faults
 from metisfl_driver.runs.folder import FolderRun
 
 LEARNER = """
@@ -49,5 +47,5 @@ def test_a_stopped_run_continues_with_a_caveat_once_its_fault_is_accepted(start_
     assert "the run went on despite UnitsDiffer" in resumed.printed()
     assert "7000" not in json.dumps(summary["warnings"])
     assert "UnitsDiffer" in [warning["reason"] for warning in summary["warnings"]]
-    with closing(temporary_copy(resumed.output)) as history:  # This is all that an archive from a cluster has.
-        assert FaultTables(history).read() == RunFaults(None, frozenset([Fault.UNITS_DIFFER]))
+    # An archive from a cluster has only this.
+    assert stored_faults(resumed.output) == RunFaults(None, frozenset([Fault.UNITS_DIFFER]))
