@@ -19,6 +19,8 @@ from metisfl_operator.reconcile.reasons import Reason
 
 ROOT = Path(__file__).parents[2]
 CONTROLLER = ROOT / "controller_service" / "metisfl_controller"
+LISTS = ROOT / "learner_image" / "metisfl_learner" / "warnings" / "harmless_warnings.py"
+"""It lists reasons, and does not warn with them."""
 
 
 def test_the_page_is_up_to_date() -> None:
@@ -84,7 +86,7 @@ def test_the_table_has_exactly_the_reasons_that_are_warned_with() -> None:
         "simulation",
         "cli",
     )
-    sources = [path.read_text() for package in packages for path in (ROOT / package).rglob("*.py")]
+    sources = [path.read_text() for package in packages for path in (ROOT / package).rglob("*.py") if path != LISTS]
     used = set().union(*map(reasons_of_warnings, sources))
     assert used == {*WarningReason, *Fault}, "each needs a row in api/warnings.py or faults.py, and each row a use"
     assert set(WarningReason).isdisjoint(Fault), "a warning with the name of a fault would give the result its caveat"
@@ -96,5 +98,5 @@ NEVER_WITHHELD = {"ExportNeedsCode", "ExportNotChecked", "TooManyWarnings"}
 
 def test_each_warning_of_a_learner_is_either_harmless_or_about_values() -> None:
     files = [*(ROOT / "learner_image").rglob("*.py"), *(ROOT / "analytics" / "metisfl_reader").rglob("*.py")]
-    used = set().union(*(reasons_of_warnings(path.read_text()) for path in files))
+    used = set().union(*(reasons_of_warnings(path.read_text()) for path in files if path != LISTS))
     assert sorted(used) == sorted([*HARMLESS, *ABOUT_VALUES, *NEVER_WITHHELD]), "see warnings/harmless_warnings.py"
