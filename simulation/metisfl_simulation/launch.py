@@ -115,14 +115,14 @@ def launch(
             uid=uid,
             import_paths=(code.files, *code.import_paths),
             frozen_code=code.kept,
-            fits_workers=workers is None,
+            workers=workers,
             ray=ray,
             ray_users=ray_users,
         )
         launcher = stack.enter_context(Launcher(STOP_SECONDS))
         process, coordination = launcher.connect(python_module("metisfl_simulation.coordination"), environment, log)
         try:
-            coordination.send(_local_workers(request, workers, environment))
+            coordination.send(_local_workers(request, environment))
             coordination.send(request)
             ended = _follow(coordination, progress)
         except Interrupted as interrupt:
@@ -144,14 +144,12 @@ def environment_of(federation: Federation, code: FrozenCode) -> dict[str, str]:
     return learners_environment(federation, host) | {LearnerVariable.CONTROLLER: "simulation"}
 
 
-def _local_workers(
-    request: SimulationRequest, wanted: int | None, environment: Mapping[str, str]
-) -> list[WorkerProcesses]:
-    """Return the workers to start on this machine. `wanted` is their number, if the user has chosen it."""
+def _local_workers(request: SimulationRequest, environment: Mapping[str, str]) -> list[WorkerProcesses]:
+    """Return the workers to start on this machine."""
     scenario = request.scenario
     if request.ray is not None:
         return []
-    count = wanted or min(usable_processors(), scenario.capacity)
+    count = request.workers or min(usable_processors(), scenario.capacity)
     module = scenario.federation.spec.learner.entrypoint.partition(":")[0]
     gpus = gpus_of_workers(scenario.whole.spec, environment)
     workers = []

@@ -23,8 +23,8 @@ class SimulationRequest:
     import_paths: tuple[Path, ...]
     frozen_code: Path
     """The file with the copy of the code that the run keeps."""
-    fits_workers: bool
-    """Whether to keep only as many workers as the memory allows, if the learner uses a GPU."""
+    workers: int | None
+    """The number of workers, if the user has chosen it."""
     ray: str | None
     """Address of a Ray cluster to use instead of local workers."""
     ray_users: int = 1

@@ -113,8 +113,8 @@ def simulate(
             "metisfl.simulate() was called by the module that holds your class, while the simulation imported it; put "
             'the call under `if __name__ == "__main__":`'
         )
-    if workers is not None and (workers < 1 or ray is not None):
-        raise RunError("workers must be at least 1, and cannot be combined with ray, which uses the whole cluster")
+    if workers is not None and workers < 1:
+        raise RunError("workers must be at least 1")
     if resume and output is None:
         raise RunError("resume=True requires output, the folder of the simulation to continue")
 

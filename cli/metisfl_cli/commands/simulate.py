@@ -75,8 +75,6 @@ def simulate(
     require("local", *LOCAL)
     if ray is not None:
         require("ray", "ray")
-    if ray is not None and workers is not None:
-        raise click.UsageError("--workers is for this machine, and with --ray the whole cluster is used: choose one")
     if resume and output is None:
         raise click.UsageError("--resume requires --output DIR, the folder of the simulation to continue")
     with rare_collections():

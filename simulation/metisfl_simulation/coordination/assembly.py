@@ -7,10 +7,11 @@ import os
 import signal
 import time
 from collections.abc import Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, nullcontext, suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import cache, partial
 from multiprocessing.connection import Connection
+from typing import TYPE_CHECKING
 
 from metisfl.archive.manifest import FROZEN_FILE, HISTORY
 from metisfl.display.formatting import compiling
@@ -59,6 +60,9 @@ from metisfl_simulation.workers.gpu_memory import Footprint, workers_that_fit
 from metisfl_simulation.workers.local import LocalWorker, when_readable
 from metisfl_simulation.workers.pool import Worker, Workers
 from metisfl_simulation.workers.processes import WorkerProcesses, gpus_of_workers, worker_environment
+
+if TYPE_CHECKING:
+    from metisfl_simulation.workers.on_ray import RayCluster
 
 STATUS_SECONDS = 0.5
 MIN_PATIENCE_SECONDS = 1800.0
@@ -149,7 +153,8 @@ class Coordination:
                 flags = replace(flags, wrapped_name=stored.wrapped_name, frozen_scales=stored.frozen_scales)
                 flags = replace(flags, widens_16_bits=stored.widens_16_bits)
                 setup = replace(setup, layout_flags=flags)
-            workers = self._start_workers(stack, stack.enter_context(self._create_workers(setup)))
+            cluster = self._connect_to_ray(stack, setup)
+            workers = self._start_workers(stack, self._create_workers(setup, cluster))
             self._sums.workers = workers
             self._sums.has_workers.set()
             if (table := self._scenario.for_controller.spec.table) is not None and table.has_statistics:
@@ -166,8 +171,11 @@ class Coordination:
                 self._send(Note(f"note: {WIDENED_NOTE}"))
             if not introduction.repeatable:
                 conductor.committed.warnings.add("LearnerNotRepeatable", _NOT_REPEATABLE)
-            if introduction.uses_gpu and self._request.ray is None:
+            if introduction.uses_gpu and cluster is None:
                 self._share_gpus(workers, introduction.footprint)
+            elif introduction.uses_gpu and cluster is not None and cluster.has_gpus:
+                count = cluster.workers_that_fit(introduction.footprint, self._scenario.capacity)
+                await workers.use_reserved_gpus(cluster.size, self._request.workers or count, cluster.workers)
 
             evaluators_workers = workers
             if (
@@ -232,7 +240,7 @@ class Coordination:
     def _share_gpus(self, workers: Workers, footprint: Footprint | None) -> None:
         """Keep as many local workers as fit on the GPUs, or as the user has asked for."""
         gpus = len(gpus_of_workers(self._scenario.whole.spec, self._environment))
-        if not self._request.fits_workers:
+        if self._request.workers:
             count = workers.count
         elif gpus:
             count = workers_that_fit(footprint, gpus, available_cpus(), available_memory())
@@ -240,18 +248,24 @@ class Coordination:
             count = 1  # The learner names its GPU, which may not be the one that was measured.
         workers.use_gpus(gpus or 1, count)
 
-    def _create_workers(self, setup: jobs.Setup) -> AbstractContextManager[Sequence[Worker]]:
-        """Return a context manager that provides the workers: actors in a Ray cluster, or else local processes."""
+    def _connect_to_ray(self, stack: AsyncExitStack, setup: jobs.Setup) -> RayCluster | None:
+        """Return the Ray cluster that the user has named, if any."""
         request = self._request
-        if request.ray is not None:
-            from metisfl_simulation.workers.on_ray import ray_workers
+        if request.ray is None:
+            return None
+        from metisfl_simulation.workers.on_ray import ray_cluster
 
-            variables = {name: self._environment[name] for name in (*THREAD_VARIABLES, *LIBRARY_DEFAULTS)}
-            return ray_workers(request.ray, setup, request.import_paths, variables, request.ray_users)
+        variables = {name: self._environment[name] for name in (*THREAD_VARIABLES, *LIBRARY_DEFAULTS)}
+        return stack.enter_context(ray_cluster(request.ray, setup, request.import_paths, variables, request.ray_users))
+
+    def _create_workers(self, setup: jobs.Setup, cluster: RayCluster | None) -> Sequence[Worker]:
+        """Return actors in the Ray cluster, or else local processes."""
+        if cluster is not None:
+            return cluster.workers(self._request.workers or cluster.size)
 
         leader = LocalWorker(setup, self._launcher, self._processes[0])
         others = [LocalWorker(setup, self._launcher, processes, leader) for processes in self._processes[1:]]
-        return nullcontext([leader, *others])
+        return [leader, *others]
 
     def _worker_for_evaluators(self, setup: jobs.Setup) -> Worker:
         """Return a worker on this machine that runs no clients."""

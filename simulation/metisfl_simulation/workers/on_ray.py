@@ -1,7 +1,8 @@
 """Workers that are actors in a Ray cluster."""
 
+import math
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import mkdtemp
@@ -16,6 +17,7 @@ from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.loading import preload_in_workers
 from metisfl_simulation.errors import SimulationError
 from metisfl_simulation.states import write_state
+from metisfl_simulation.workers.gpu_memory import Footprint, workers_that_fit
 from metisfl_simulation.workers.jobs import Answer, Job, Setup, Version
 from metisfl_simulation.workers.pool import WorkerLostError
 from metisfl_simulation.workers.runner import Runner
@@ -24,12 +26,12 @@ MAX_CODE_BYTES = 64 << 20
 
 
 @contextmanager
-def ray_workers(
+def ray_cluster(
     address: str, setup: Setup, import_paths: Iterable[Path], environment: Mapping[str, str], users: int = 1
-) -> Iterator[list[RayWorker]]:
-    """Connect to Ray, and provide one worker for each GPU of the cluster, or for each CPU if it has no GPU.
+) -> Iterator[RayCluster]:
+    """Connect to Ray. The cluster is divided among the `users`, the simulations that run at once.
 
-    These are divided among the `users`, the simulations that run at once. Raises SimulationError.
+    Raises SimulationError.
     """
     code = _code_in(import_paths)
     try:
@@ -37,20 +39,51 @@ def ray_workers(
     except (ConnectionError, ValueError, RuntimeError) as error:
         raise SimulationError(f"cannot connect to the Ray cluster at {address}: {error}") from error
     try:
-        resources = ray.cluster_resources()
-        gpus = int(resources.get("GPU", 0))
-        cpus = int(resources.get("CPU", 0))
-        if not cpus:
+        nodes = [node["Resources"] for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU", 0) >= 1]
+        if not nodes:
             raise SimulationError(f"the Ray cluster at {address} has no CPUs for workers")
-
-        options = {"num_cpus": 1, "num_gpus": min(gpus, 1), "runtime_env": {"env_vars": dict(environment)}}
-        actor_class = ray.remote(**options)(_Actor)
-        arguments = (setup, ray.put(code))
-        stored_versions: WeakKeyDictionary[Version, Any] = WeakKeyDictionary()
-        worker_count = max(1, min(gpus or cpus, cpus) // users)  # A worker with a GPU also needs a CPU.
-        yield [RayWorker(actor_class, arguments, stored_versions) for _ in range(worker_count)]
+        yield RayCluster(nodes, users, (setup, ray.put(code)), environment)
     finally:
         ray.shutdown()
+
+
+class RayCluster:
+    """The part of a cluster that one simulation uses. `nodes` has the resources of each node that has a CPU."""
+
+    def __init__(
+        self,
+        nodes: Sequence[Mapping[str, float]],
+        users: int,
+        arguments: tuple[Any, ...],
+        environment: Mapping[str, str],
+    ) -> None:
+        self._gpu_nodes = [node for node in nodes if node.get("GPU", 0) >= 1]
+        self._arguments = arguments
+        self._environment = environment
+        self._stored_versions: WeakKeyDictionary[Version, Any] = WeakKeyDictionary()
+
+        # A worker with a GPU also needs a CPU.
+        gpus = sum(int(min(node["GPU"], node["CPU"])) for node in self._gpu_nodes)
+        cpus = sum(int(node["CPU"]) for node in nodes)
+        self.size = max(1, (gpus or cpus) // users)
+        """The number of GPUs for this simulation, or of CPUs if the cluster has no GPU."""
+        self.has_gpus = gpus > 0
+
+    def workers_that_fit(self, footprint: Footprint | None, clients: int) -> int:
+        """Return the number of workers for these GPUs, and for at most that many `clients` at once.
+
+        Each GPU gets as many as the node with the fewest CPUs and the least memory for a GPU allows.
+        """
+        cores = min(int(node["CPU"] // node["GPU"]) for node in self._gpu_nodes)
+        host_bytes = min(int(node.get("memory", 0) // node["GPU"]) for node in self._gpu_nodes)
+        return workers_that_fit(footprint, self.size, min(clients, self.size * cores), self.size * host_bytes)
+
+    def workers(self, count: int) -> list[RayWorker]:
+        """Return that many workers. Each reserves an equal share of a GPU, so that Ray spreads them over all GPUs."""
+        share = 1 / math.ceil(count / self.size) if self.has_gpus else 0
+        options = {"num_cpus": 1, "num_gpus": share, "runtime_env": {"env_vars": dict(self._environment)}}
+        actor_class = ray.remote(**options)(_Actor)
+        return [RayWorker(actor_class, self._arguments, self._stored_versions) for _ in range(count)]
 
 
 class RayWorker:
@@ -83,7 +116,7 @@ class RayWorker:
             self._actor = None
 
     async def wait_until_ended(self) -> None:
-        """Do nothing, because Ray gives a GPU to the next actor only after that."""
+        """Do nothing, because Ray gives its share of a GPU to the next actor only after that."""
 
 
 class _Actor:

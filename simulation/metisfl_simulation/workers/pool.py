@@ -75,6 +75,7 @@ class Workers:
         self.statistics = ""
         """The statistics of the federation's table as JSON, which apply to all jobs from then on."""
         self._workers = workers
+        self._create: Callable[[int], Sequence[Worker]] = lambda count: workers[:count]
         self._patience_seconds = patience
         self._note = note
         self._queue: asyncio.PriorityQueue[_Request] = asyncio.PriorityQueue()
@@ -119,6 +120,16 @@ class Workers:
             task.cancel()
         self.count = min(self.count, count)
 
+    async def use_reserved_gpus(self, gpus: int, count: int, create: Callable[[int], Sequence[Worker]]) -> None:
+        """Like `use_gpus`, for workers that reserve a share of a GPU, and so are replaced when their number changes.
+
+        `create` returns a number of workers that divide the GPUs among them.
+        """
+        self._gpus = gpus
+        self._create = create
+        if count != self.count:
+            await self._restart(count)
+
     async def close(self) -> None:
         await _cancel([*self._serving, self._shrinking] if self._shrinking else self._serving)
 
@@ -138,12 +149,16 @@ class Workers:
         None is kept, because frameworks hold on to the memory that they have used. So once a worker is alone, a job has
         as much memory as if the GPU had never been shared.
         """
+        per_gpu = max(1, math.ceil(self.count / self._gpus) // 2)
+        await self._restart(min(self.count, per_gpu * self._gpus))
+        self._note(f"{reason}; continuing with {plural(self.count, 'worker')}, and repeating the unfinished tasks")
+
+    async def _restart(self, count: int) -> None:
         await _cancel(self._serving)
         await asyncio.gather(*(worker.wait_until_ended() for worker in self._workers))
-        per_gpu = max(1, math.ceil(self.count / self._gpus) // 2)
-        self.count = min(self.count, per_gpu * self._gpus)
-        self._note(f"{reason}; continuing with {plural(self.count, 'worker')}, and repeating the unfinished tasks")
-        self._serving = [self._start_task(self._serve(worker)) for worker in self._workers[: self.count]]
+        self.count = count
+        self._workers = self._create(count)
+        self._serving = [self._start_task(self._serve(worker)) for worker in self._workers]
 
     def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)

@@ -1,6 +1,9 @@
 """How many workers share a GPU, and what happens when its memory runs out."""
 
 import asyncio
+import runpy
+import sys
+from unittest.mock import Mock
 
 import pytest
 
@@ -128,3 +131,43 @@ async def test_the_workers_of_clients_make_room_for_that_of_evaluators():
     assert clients.count == 2
     await evaluators.close()
     await clients.close()
+
+
+async def test_workers_that_reserve_a_share_are_replaced_whenever_their_number_changes():
+    gpu, counts = Gpu(room=3), []
+
+    def create(count):
+        counts.append(count)
+        return [OnGpu(gpu) for _ in range(count)]
+
+    workers = Workers(create(1), HANG_SECONDS, lambda _: None)
+    assert await answers(workers, ["first"]) == ["first"]
+    await workers.use_reserved_gpus(1, 8, create)
+    assert await answers(workers, ["small", "large"]) == ["small", "large"]
+    assert counts == [1, 8, 4, 2]
+    await workers.close()
+    assert not gpu.running
+
+
+def node(cpus, gpus, memory_gib=128):
+    return {"CPU": float(cpus), "GPU": float(gpus), "memory": float(memory_gib * GIB)}
+
+
+@pytest.mark.parametrize(
+    ("nodes", "users", "clients", "count", "share"),
+    [
+        pytest.param([node(16, 2)], 1, 100, 8, 1 / 4, id="the GPU's memory"),
+        pytest.param([node(16, 2), node(3, 1), node(1, 0)], 1, 100, 9, 1 / 3, id="the node with the fewest CPUs"),
+        pytest.param([node(16, 2, memory_gib=16)], 1, 100, 4, 1 / 2, id="the node's memory"),
+        pytest.param([node(2, 4)], 1, 100, 2, 1, id="more GPUs than CPUs"),
+        pytest.param([node(16, 2)], 1, 4, 4, 1 / 2, id="few clients"),
+        pytest.param([node(32, 4)], 2, 100, 8, 1 / 4, id="two runs of a sweep"),
+    ],
+)
+def test_workers_on_ray_reserve_equal_shares(monkeypatch, nodes, users, clients, count, share):
+    ray = Mock()
+    monkeypatch.setitem(sys.modules, "ray", ray)
+    cluster = runpy.run_module("metisfl_simulation.workers.on_ray")["RayCluster"](nodes, users, (), {})
+    footprint = Footprint(gpu_bytes=2 * GIB, host_bytes=2 * GIB, free_gpu_bytes=13 * GIB)
+    assert len(cluster.workers(cluster.workers_that_fit(footprint, clients))) == count
+    assert ray.remote.call_args.kwargs["num_gpus"] == share
