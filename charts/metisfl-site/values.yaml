@@ -103,6 +103,9 @@ runAsUser: 10001
 # Resource requests and limits of each learner.
 resources:
   requests: {cpu: 50m, memory: 256Mi}
+# Devices that each learner claims, as in a pod, such as `[{name: gpu, resourceClaimTemplateName: one-gpu}]`. The container
+# gets all of them, unless `resources.claims` chooses some. Needs Kubernetes 1.34 or newer.
+resourceClaims: []
 # Additional environment variables, as in a pod.
 env: []
 # Additional volumes for each learner, as in a pod, such as the site's data.

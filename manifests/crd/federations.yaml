@@ -126,7 +126,7 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required: &id005
+                    required: &id006
                     - name
                     type: object
                     description: A ConfigMap with Python code that learners can import in addition to the code in the image.
@@ -1923,6 +1923,37 @@ spec:
                         1, memory: 16Gi}}. By default, a learner requests 50m of CPU and 512Mi of memory, and a controller
                         50m and 128Mi.'
                       x-kubernetes-preserve-unknown-fields: true
+                    resourceClaims:
+                      description: 'Devices that the pods claim through dynamic resource allocation, which needs Kubernetes
+                        1.34 or newer. For example: [{name: gpu, resourceClaimTemplateName: one-gpu}]. The container gets
+                        all of them, unless resources.claims chooses some.'
+                      items:
+                        description: A claim of devices, such as a GPU.
+                        properties:
+                          name:
+                            description: Name of the claim in the pod, by which resources.claims can refer to it.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                          resourceClaimTemplateName:
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                            description: ResourceClaimTemplate in the same namespace. Each pod gets its own devices.
+                          resourceClaimName:
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                            description: ResourceClaim in the same namespace. All pods that name it share its devices.
+                        required: &id004
+                        - name
+                        type: object
+                      maxItems: 8
+                      type: array
+                      x-kubernetes-list-map-keys:
+                      - name
+                      x-kubernetes-list-type: map
                     env:
                       description: 'Additional environment variables for the container, such as {name: HTTPS_PROXY, value:
                         "http://proxy:3128"}.'
@@ -1944,7 +1975,7 @@ spec:
                             type: object
                             description: Source of the value, such as a Secret, a ConfigMap or a field, as in a pod.
                             x-kubernetes-preserve-unknown-fields: true
-                        required: &id004
+                        required: &id005
                         - name
                         type: object
                       maxItems: 64
@@ -2241,6 +2272,36 @@ spec:
                       1, memory: 16Gi}}. By default, a learner requests 50m of CPU and 512Mi of memory, and a controller 50m
                       and 128Mi.'
                     x-kubernetes-preserve-unknown-fields: true
+                  resourceClaims:
+                    description: 'Devices that the pods claim through dynamic resource allocation, which needs Kubernetes
+                      1.34 or newer. For example: [{name: gpu, resourceClaimTemplateName: one-gpu}]. The container gets all
+                      of them, unless resources.claims chooses some.'
+                    items:
+                      description: A claim of devices, such as a GPU.
+                      properties:
+                        name:
+                          description: Name of the claim in the pod, by which resources.claims can refer to it.
+                          maxLength: 63
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        resourceClaimTemplateName:
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                          type: string
+                          description: ResourceClaimTemplate in the same namespace. Each pod gets its own devices.
+                        resourceClaimName:
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                          type: string
+                          description: ResourceClaim in the same namespace. All pods that name it share its devices.
+                      required: *id004
+                      type: object
+                    maxItems: 8
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   env:
                     description: 'Additional environment variables for the container, such as {name: HTTPS_PROXY, value: "http://proxy:3128"}.'
                     items:
@@ -2261,7 +2322,7 @@ spec:
                           type: object
                           description: Source of the value, such as a Secret, a ConfigMap or a field, as in a pod.
                           x-kubernetes-preserve-unknown-fields: true
-                      required: *id004
+                      required: *id005
                       type: object
                     maxItems: 64
                     type: array
@@ -2407,7 +2468,7 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required: *id005
+                    required: *id006
                     type: object
                     description: Python code for aggregation.custom and selection.custom, in addition to the code in the image.
                       It runs with the controller's permissions, and can read its keys.
@@ -2901,7 +2962,7 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required: &id006
+                    required: &id007
                     - name
                     type: object
                     description: Secret with the credentials. Without it, the controller uses the credentials that its pod
@@ -2941,7 +3002,7 @@ spec:
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
-                        required: *id006
+                        required: *id007
                         type: object
                         description: Secret with the variables of MLflow's client, such as MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME
                           and MLFLOW_TRACKING_PASSWORD. Without MLFLOW_TRACKING_SERVER_CERT_PATH, SSL_CERT_FILE applies. For
@@ -3214,14 +3275,15 @@ spec:
             - rule: self.learnerGroups.all(g, (has(g.external) && g.external) == has(g.maxLearners))
               message: maxLearners is required for external learner groups, and not allowed for others
             - rule: self.learnerGroups.all(g, !(has(g.external) && g.external) || ((!has(g.replicas) || g.replicas == 1) &&
-                !has(g.image) && !has(g.storage) && !has(g.resources) && !has(g.env) && !has(g.envFrom) && !has(g.volumes)
-                && !has(g.volumeMounts) && !has(g.initContainers) && !has(g.nodeSelector) && !has(g.affinity) && !has(g.tolerations)
-                && !has(g.topologySpreadConstraints) && !has(g.priorityClassName) && !has(g.runtimeClassName) && !has(g.schedulerName)
-                && !has(g.securityContext) && !has(g.serviceAccountName) && !has(g.imagePullSecrets) && !has(g.podLabels)
-                && !has(g.podAnnotations)))
-              message: 'an external learner group has no pods: remove replicas, image, storage, resources, env, envFrom, volumes,
-                volumeMounts, initContainers, nodeSelector, affinity, tolerations, topologySpreadConstraints, priorityClassName,
-                runtimeClassName, schedulerName, securityContext, serviceAccountName, imagePullSecrets, podLabels, podAnnotations'
+                !has(g.image) && !has(g.storage) && !has(g.resources) && !has(g.resourceClaims) && !has(g.env) && !has(g.envFrom)
+                && !has(g.volumes) && !has(g.volumeMounts) && !has(g.initContainers) && !has(g.nodeSelector) && !has(g.affinity)
+                && !has(g.tolerations) && !has(g.topologySpreadConstraints) && !has(g.priorityClassName) && !has(g.runtimeClassName)
+                && !has(g.schedulerName) && !has(g.securityContext) && !has(g.serviceAccountName) && !has(g.imagePullSecrets)
+                && !has(g.podLabels) && !has(g.podAnnotations)))
+              message: 'an external learner group has no pods: remove replicas, image, storage, resources, resourceClaims,
+                env, envFrom, volumes, volumeMounts, initContainers, nodeSelector, affinity, tolerations, topologySpreadConstraints,
+                priorityClassName, runtimeClassName, schedulerName, securityContext, serviceAccountName, imagePullSecrets,
+                podLabels, podAnnotations'
             - rule: '!has(self.learner) || !has(self.learner.environment) || self.learnerGroups.exists(g, has(g.external)
                 && g.external)'
               message: 'learner.environment requires an external learner group: only sites have environments, and the software
@@ -3274,6 +3336,10 @@ spec:
             - rule: self.learnerGroups.all(g, (!has(g.env) || g.env.all(e, !has(e.value) || !has(e.valueFrom)))) && (!has(self.controller)
                 || (!has(self.controller.env) || self.controller.env.all(e, !has(e.value) || !has(e.valueFrom))))
               message: env must not set both value and valueFrom for a variable
+            - rule: self.learnerGroups.all(g, (!has(g.resourceClaims) || g.resourceClaims.all(c, has(c.resourceClaimName)
+                != has(c.resourceClaimTemplateName)))) && (!has(self.controller) || (!has(self.controller.resourceClaims)
+                || self.controller.resourceClaims.all(c, has(c.resourceClaimName) != has(c.resourceClaimTemplateName))))
+              message: each of resourceClaims must set either resourceClaimTemplateName or resourceClaimName
             - rule: self.learnerGroups.all(g, (!has(g.podLabels) || g.podLabels.all(k, !k.startsWith('metisfl.dev/') && !k.startsWith('app.kubernetes.io/'))))
                 && (!has(self.controller) || (!has(self.controller.podLabels) || self.controller.podLabels.all(k, !k.startsWith('metisfl.dev/')
                 && !k.startsWith('app.kubernetes.io/'))))
@@ -3867,7 +3933,7 @@ spec:
                           type: string
                           description: How many of the learners' held-out examples the metric covers. It is only set if some
                             are missing.
-                      required: &id007
+                      required: &id008
                       - name
                       - value
                       type: object
@@ -3914,7 +3980,7 @@ spec:
                       type: string
                       description: How many of the learners' held-out examples the metric covers. It is only set if some are
                         missing.
-                  required: *id007
+                  required: *id008
                   type: object
                 maxItems: 64
                 type: array
@@ -3971,7 +4037,7 @@ spec:
                           type: string
                           description: How many of the learners' held-out examples the metric covers. It is only set if some
                             are missing.
-                      required: *id007
+                      required: *id008
                       type: object
                     maxItems: 64
                     type: array
@@ -4010,7 +4076,7 @@ spec:
                           type: string
                           description: How many of the learners' held-out examples the metric covers. It is only set if some
                             are missing.
-                      required: *id007
+                      required: *id008
                       type: object
                     maxItems: 64
                     type: array

@@ -115,6 +115,22 @@ def test_pods_are_restricted_and_reached_by_nobody(objects: Callable[..., Any]) 
     assert "NetworkPolicy" not in objects({**CONTENT, "networkPolicy": {"enabled": False}})
 
 
+@pytest.mark.parametrize(
+    ("resources", "expected"), [({}, ["gpu", "link"]), ({"claims": [{"name": "link"}]}, ["link"])], ids=str
+)
+def test_the_container_gets_all_claims_unless_it_chooses_some(
+    objects: Callable[..., Any], resources: dict[str, Any], expected: list[str]
+) -> None:
+    claims = [{"name": "gpu", "resourceClaimTemplateName": "one-gpu"}, {"name": "link", "resourceClaimName": "link"}]
+    made = objects(CONTENT | {"resourceClaims": claims, "resources": resources})
+    kubernetes_validate.validate(made["StatefulSet"], "1.36", strict=True)
+    assert made["StatefulSet"]["spec"]["template"]["spec"]["resourceClaims"] == claims
+    assert container_of(made)["resources"] == {
+        "claims": [{"name": name} for name in expected],
+        "requests": {"cpu": "50m", "memory": "256Mi"},
+    }
+
+
 def test_user_and_group_can_be_left_to_the_platform(objects: Callable[..., Any]) -> None:
     for values, user in (({}, 10001), ({"runAsUser": None}, None)):
         context = objects(CONTENT | values)["StatefulSet"]["spec"]["template"]["spec"]["securityContext"]

@@ -179,3 +179,16 @@ A key that is there twice could hide the pods from their selector.
 {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* The container's resources. Without its claims, a GPU would be reserved for the pod, and hidden from the learner. */}}
+{{- define "site.resources" -}}
+{{- $resources := .Values.resources | default dict | deepCopy -}}
+{{- if and .Values.resourceClaims (not (hasKey $resources "claims")) -}}
+{{- $claims := list -}}
+{{- range .Values.resourceClaims -}}
+{{- $claims = append $claims (dict "name" .name) -}}
+{{- end -}}
+{{- $_ := set $resources "claims" $claims -}}
+{{- end -}}
+{{- toYaml $resources -}}
+{{- end -}}

@@ -141,7 +141,7 @@ spec:
             runAsNonRoot: true
             capabilities:
               drop: [ALL]
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{- include "site.resources" . | nindent 12 }}
           volumeMounts:
             - name: metisfl-state
               mountPath: /var/lib/metisfl
@@ -205,6 +205,13 @@ spec:
         {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- with .Values.resourceClaims }}
+      {{- /* Some older servers would drop the claims silently. */}}
+      {{- if not ($.Capabilities.APIVersions.Has "resource.k8s.io/v1") }}
+      {{- fail "resourceClaims needs the API resource.k8s.io/v1 of Kubernetes 1.34 or newer; remove it, and ask for GPUs in resources.limits" }}
+      {{- end }}
+      resourceClaims: {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -126,7 +126,7 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required: &id005
+                    required: &id006
                     - name
                     type: object
                     description: A ConfigMap with Python code that learners can import in addition to the code in the image.
@@ -1781,6 +1781,37 @@ spec:
                         1, memory: 16Gi}}. By default, a learner requests 50m of CPU and 512Mi of memory, and a controller
                         50m and 128Mi.'
                       x-kubernetes-preserve-unknown-fields: true
+                    resourceClaims:
+                      description: 'Devices that the pods claim through dynamic resource allocation, which needs Kubernetes
+                        1.34 or newer. For example: [{name: gpu, resourceClaimTemplateName: one-gpu}]. The container gets
+                        all of them, unless resources.claims chooses some.'
+                      items:
+                        description: A claim of devices, such as a GPU.
+                        properties:
+                          name:
+                            description: Name of the claim in the pod, by which resources.claims can refer to it.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                          resourceClaimTemplateName:
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                            description: ResourceClaimTemplate in the same namespace. Each pod gets its own devices.
+                          resourceClaimName:
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                            description: ResourceClaim in the same namespace. All pods that name it share its devices.
+                        required: &id004
+                        - name
+                        type: object
+                      maxItems: 8
+                      type: array
+                      x-kubernetes-list-map-keys:
+                      - name
+                      x-kubernetes-list-type: map
                     env:
                       description: 'Additional environment variables for the container, such as {name: HTTPS_PROXY, value:
                         "http://proxy:3128"}.'
@@ -1802,7 +1833,7 @@ spec:
                             type: object
                             description: Source of the value, such as a Secret, a ConfigMap or a field, as in a pod.
                             x-kubernetes-preserve-unknown-fields: true
-                        required: &id004
+                        required: &id005
                         - name
                         type: object
                       maxItems: 64
@@ -2090,6 +2121,36 @@ spec:
                       1, memory: 16Gi}}. By default, a learner requests 50m of CPU and 512Mi of memory, and a controller 50m
                       and 128Mi.'
                     x-kubernetes-preserve-unknown-fields: true
+                  resourceClaims:
+                    description: 'Devices that the pods claim through dynamic resource allocation, which needs Kubernetes
+                      1.34 or newer. For example: [{name: gpu, resourceClaimTemplateName: one-gpu}]. The container gets all
+                      of them, unless resources.claims chooses some.'
+                    items:
+                      description: A claim of devices, such as a GPU.
+                      properties:
+                        name:
+                          description: Name of the claim in the pod, by which resources.claims can refer to it.
+                          maxLength: 63
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        resourceClaimTemplateName:
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                          type: string
+                          description: ResourceClaimTemplate in the same namespace. Each pod gets its own devices.
+                        resourceClaimName:
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                          type: string
+                          description: ResourceClaim in the same namespace. All pods that name it share its devices.
+                      required: *id004
+                      type: object
+                    maxItems: 8
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   env:
                     description: 'Additional environment variables for the container, such as {name: HTTPS_PROXY, value: "http://proxy:3128"}.'
                     items:
@@ -2110,7 +2171,7 @@ spec:
                           type: object
                           description: Source of the value, such as a Secret, a ConfigMap or a field, as in a pod.
                           x-kubernetes-preserve-unknown-fields: true
-                      required: *id004
+                      required: *id005
                       type: object
                     maxItems: 64
                     type: array
@@ -2256,7 +2317,7 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required: *id005
+                    required: *id006
                     type: object
                     description: Python code for aggregation.custom and selection.custom, in addition to the code in the image.
                       It runs with the controller's permissions, and can read its keys.
@@ -2720,7 +2781,7 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required: &id006
+                    required: &id007
                     - name
                     type: object
                     description: Secret with the credentials. Without it, the controller uses the credentials that its pod
@@ -2760,7 +2821,7 @@ spec:
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
-                        required: *id006
+                        required: *id007
                         type: object
                         description: Secret with the variables of MLflow's client, such as MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME
                           and MLFLOW_TRACKING_PASSWORD. Without MLFLOW_TRACKING_SERVER_CERT_PATH, SSL_CERT_FILE applies. For
@@ -3095,7 +3156,7 @@ spec:
                           type: string
                           description: How many of the learners' held-out examples the metric covers. It is only set if some
                             are missing.
-                      required: &id007
+                      required: &id008
                       - name
                       - value
                       type: object
@@ -3142,7 +3203,7 @@ spec:
                       type: string
                       description: How many of the learners' held-out examples the metric covers. It is only set if some are
                         missing.
-                  required: *id007
+                  required: *id008
                   type: object
                 maxItems: 64
                 type: array
@@ -3199,7 +3260,7 @@ spec:
                           type: string
                           description: How many of the learners' held-out examples the metric covers. It is only set if some
                             are missing.
-                      required: *id007
+                      required: *id008
                       type: object
                     maxItems: 64
                     type: array
@@ -3238,7 +3299,7 @@ spec:
                           type: string
                           description: How many of the learners' held-out examples the metric covers. It is only set if some
                             are missing.
-                      required: *id007
+                      required: *id008
                       type: object
                     maxItems: 64
                     type: array

@@ -2,7 +2,7 @@
 
 The CRD takes any content there, so that the fields of newer Kubernetes releases can be used. For the same reason, an
 unknown field is only an error if it is a misspelt or misplaced known one. The schema does not give the rules for
-resources, mounts and tolerations, so these are written here.
+resources, claims, mounts and tolerations, so these are written here.
 
 `hack/pod-schema` writes `pod_schema.json`. There, a type is a name, `[TYPE]` for a list, or `{"*": TYPE}` for a map.
 """
@@ -76,6 +76,9 @@ class PodSchema:
             for name in filter(self.parts.__contains__, owner):
                 yield from self._check(owner[name], self.parts[name], (*location, name))
             yield from _check_mounts(owner, location)
+            # An aggregator runs in a controller's pod.
+            pod = owners["spec", "controller"] if location[-1] == "aggregator" else owner
+            yield from _check_claims(owner, pod, location)
         yield from _check_transfer_processes(spec.controller)
 
     def _check(self, value: Any, kind: Any, location: _Location) -> Iterator[Finding]:
@@ -154,6 +157,21 @@ def _check_mounts(owner: Mapping[str, Any], location: _Location) -> Iterator[Fin
         # The operator adds volumes with this prefix.
         if isinstance(name, str) and name not in volumes and not name.startswith("metisfl-"):
             yield Finding(f"{path_text((*location, 'volumeMounts', index, 'name'))}: volumes has no {shown(name)}")
+
+
+def _check_claims(owner: Mapping[str, Any], pod: Mapping[str, Any], location: _Location) -> Iterator[Finding]:
+    """Yield the claims that the containers of `owner` use, and that their `pod` does not have."""
+    known = [claim["name"] for claim in pod.get("resourceClaims", ())]
+    containers = {location: owner}
+    for index, container in enumerate(owner.get("initContainers", ())):
+        containers[*location, "initContainers", index] = container
+    for place, container in containers.items():
+        match container:
+            case {"resources": {"claims": list(claims)}}:
+                for index, claim in enumerate(claims):
+                    if isinstance(claim, dict) and isinstance(name := claim.get("name"), str) and name not in known:
+                        path = path_text((*place, "resources", "claims", index, "name"))
+                        yield Finding(f"{path}: the pod's resourceClaims has no {shown(name)}")
 
 
 def _check_toleration(toleration: Mapping[str, Any], location: _Location) -> Iterator[Finding]:

@@ -5,7 +5,8 @@ them when the StatefulSet is applied, and `pod_schema` lets `metisfl validate` d
 """
 
 import re
-from typing import Annotated
+from functools import partial
+from typing import Annotated, Any
 
 from pydantic import Field, StringConstraints
 
@@ -21,7 +22,10 @@ OWN_LABELS = ("metisfl.dev/", "app.kubernetes.io/")
 _SUBDOMAIN_PATTERN = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"
 
 _EnvName = Annotated[str, StringConstraints(pattern=ENV_NAME_PATTERN, min_length=1, max_length=128)]
+_Subdomain = Annotated[str, StringConstraints(pattern=_SUBDOMAIN_PATTERN, max_length=253)]
 _Text = Annotated[str, StringConstraints(max_length=4096)]
+
+_KEYED_BY_NAME: dict[str, Any] = {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"]}
 
 
 class EnvVar(SpecModel):
@@ -42,6 +46,19 @@ class PullSecret(SpecModel):
     """Name of a Secret of type kubernetes.io/dockerconfigjson in the same namespace."""
 
 
+class ResourceClaim(SpecModel):
+    """A claim of devices, such as a GPU."""
+
+    name: ObjectName
+    """Name of the claim in the pod, by which resources.claims can refer to it."""
+
+    resource_claim_template_name: _Subdomain | None = None
+    """ResourceClaimTemplate in the same namespace. Each pod gets its own devices."""
+
+    resource_claim_name: _Subdomain | None = None
+    """ResourceClaim in the same namespace. All pods that name it share its devices."""
+
+
 class PodOptions(SpecModel):
     """Where and how pods run. They are replaced when one of these changes; no finished work is lost by that."""
 
@@ -49,13 +66,12 @@ class PodOptions(SpecModel):
     """Resource requests and limits of the container, as in a pod. For example: {limits: {nvidia.com/gpu: 1, memory:
     16Gi}}. By default, a learner requests 50m of CPU and 512Mi of memory, and a controller 50m and 128Mi."""
 
-    env: Annotated[
-        list[EnvVar],
-        Field(
-            max_length=64,
-            json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"]},
-        ),
-    ] = []
+    resource_claims: Annotated[list[ResourceClaim], Field(max_length=8, json_schema_extra=_KEYED_BY_NAME)] = []
+    """Devices that the pods claim through dynamic resource allocation, which needs Kubernetes 1.34 or newer. For
+    example: [{name: gpu, resourceClaimTemplateName: one-gpu}]. The container gets all of them, unless resources.claims
+    chooses some."""
+
+    env: Annotated[list[EnvVar], Field(max_length=64, json_schema_extra=_KEYED_BY_NAME)] = []
     """Additional environment variables for the container, such as {name: HTTPS_PROXY, value: "http://proxy:3128"}."""
 
     env_from: Annotated[list[PodPart], Field(max_length=16)] = []
@@ -91,7 +107,7 @@ class PodOptions(SpecModel):
     runtime_class_name: ObjectName | None = None
     """RuntimeClass of the pods, such as nvidia."""
 
-    scheduler_name: Annotated[str, StringConstraints(pattern=_SUBDOMAIN_PATTERN, max_length=253)] | None = None
+    scheduler_name: _Subdomain | None = None
     """Scheduler of the pods, such as volcano. By default, the cluster's default scheduler."""
 
     security_context: PodPart | None = None
@@ -138,9 +154,14 @@ def _one_value_each(spec: Json) -> bool:
     return not any("value" in variable and "valueFrom" in variable for variable in _variables(spec))
 
 
-def _variable_names_differ(spec: Json) -> bool:
+def _one_source_each(spec: Json) -> bool:
+    claims = [claim for pod in pods_of(spec) for claim in pod.get("resourceClaims", ())]
+    return all(("resourceClaimName" in claim) != ("resourceClaimTemplateName" in claim) for claim in claims)
+
+
+def _names_differ(field: str, spec: Json) -> bool:
     for pod in pods_of(spec):
-        names = [variable["name"] for variable in pod.get("env", ())]
+        names = [item["name"] for item in pod.get(field, ())]
         if len(names) != len(set(names)):
             return False
     return True
@@ -178,8 +199,20 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec",),
         message="env must not set a variable twice",
-        holds=_variable_names_differ,
+        holds=partial(_names_differ, "env"),
         # The API server refuses duplicates itself: the list's type is map, keyed by name.
+        cel="",
+    ),
+    Constraint(
+        path=("spec",),
+        message="each of resourceClaims must set either resourceClaimTemplateName or resourceClaimName",
+        holds=_one_source_each,
+        cel=_for_all_pods("resourceClaims", "{}.all(c, has(c.resourceClaimName) != has(c.resourceClaimTemplateName))"),
+    ),
+    Constraint(
+        path=("spec",),
+        message="resourceClaims must not have a name twice",
+        holds=partial(_names_differ, "resourceClaims"),
         cel="",
     ),
     Constraint(

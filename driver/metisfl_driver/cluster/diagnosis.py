@@ -43,8 +43,9 @@ ADVICE: Mapping[str, str] = {
     "ApplyRejected": "correct the field that the message names, or request a larger quota",
     "PlanUnreadable": "restore the volume claim's annotation from a backup: a new plan would reassign the data",
     "NoPartitionLeft": "give the new learners a group with its own volume or data, or remove them",
-    "Unschedulable": "add nodes, or relax resources, nodeSelector, affinity and tolerations",
-    "NotScheduled": "check schedulerName, or ask whoever manages the scheduler or the gate that the message names",
+    "Unschedulable": "add nodes, or relax resources, resourceClaims, nodeSelector, affinity and tolerations",
+    "NotScheduled": "check schedulerName and resourceClaims, or ask whoever manages the scheduler or the gate that the "
+    "message names",
     "Evicted": "raise the request and the limit of the resource that the message names, such as ephemeral-storage; "
     "if the pod was preempted, set priorityClassName",
     "RejectedByNode": "correct what the message names, or ask whoever manages the node and its device plugins",

@@ -58,6 +58,8 @@ _ROWS = (
     ResourceKind("ResourceFlavor", _KUEUE, "v1beta2", "resourceflavors"),
     ResourceKind("WorkloadPriorityClass", _KUEUE, "v1beta2", "workloadpriorityclasses"),
     ResourceKind("PriorityClass", "scheduling.k8s.io", "v1", "priorityclasses"),
+    # The operator only asks whether the server has this kind, which needs no permission.
+    ResourceKind("ResourceClaim", "resource.k8s.io", "v1", "resourceclaims"),
     ResourceKind("Event", "", "v1", "events"),
     ResourceKind("Lease", "coordination.k8s.io", "v1", "leases"),
 )

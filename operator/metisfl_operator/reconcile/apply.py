@@ -14,6 +14,11 @@ from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.resources.volume import fit_claim, gains_templates, mounted_claims, mounted_secrets
 
+_NO_RESOURCE_CLAIMS = (
+    "resourceClaims needs the API resource.k8s.io/v1 of Kubernetes 1.34 or newer, which this cluster does not have; "
+    "remove the field, and ask for GPUs in resources.limits"
+)
+
 
 def apply(
     kube: Kube,
@@ -72,6 +77,11 @@ def _apply_object(
     content = {key: value for key, value in manifest.items() if key != "apiVersion"}
     if current is not None and (holds(content, current) or answers.unchanged(content, current)):
         return None
+
+    # Some older servers would drop the claims silently, and the learners would train without their GPUs.
+    has_claims = kind == "StatefulSet" and "resourceClaims" in manifest["spec"]["template"]["spec"]
+    if has_claims and not kube.serves("ResourceClaim"):
+        return Problem(Reason.APPLY_REJECTED, f"{kind} {name}", _NO_RESOURCE_CLAIMS)
 
     # An object of this name may exist without an owner, or with another one. Only a claim that the federation's
     # StatefulSet has made may be used.

@@ -145,7 +145,18 @@ def not_scheduled(pod: Manifest, now: datetime) -> Problem | None:
     if _condition(pod, "PodScheduled").get("status") == "True":
         return None
     scheduler = spec.get("schedulerName", "default-scheduler")
-    return _problem_of(pod, Reason.NOT_SCHEDULED, f"the scheduler {scheduler} has not looked at it; does it run?")
+    words = f"the scheduler {scheduler} has not looked at it; does it run?"
+    # The scheduler ignores a pod until its claims exist, and writes nothing into its status.
+    if claims := spec.get("resourceClaims"):
+        words += f" Does the namespace have {' and '.join(map(_source_of, claims))}?"
+    return _problem_of(pod, Reason.NOT_SCHEDULED, words)
+
+
+def _source_of(claim: Manifest) -> str:
+    """Return the kind and the name of the object that one of a pod's resourceClaims needs."""
+    if template := claim.get("resourceClaimTemplateName"):
+        return f"the ResourceClaimTemplate {template}"
+    return f"the ResourceClaim {claim.get('resourceClaimName')}"
 
 
 def not_terminated(pod: Manifest, now: datetime) -> Problem | None:

@@ -77,6 +77,9 @@ def template(
     all_annotations = {**options.pod_annotations, **annotations}
     full_spec = {**spec, **_placement(options, selector)}
     full_spec["securityContext"] = {**spec["securityContext"], **(options.security_context or {})}
+    if options.resource_claims:
+        main, *sidecars = spec["containers"]
+        full_spec["containers"] = [_with_claims(main, options), *sidecars]
     # The user's init containers come first, because they may prepare something that MetisFL's init containers need.
     init_containers = [*map(_init_container, options.init_containers), *spec.get("initContainers", ())]
     if init_containers:
@@ -85,6 +88,17 @@ def template(
     if all_annotations:
         meta["annotations"] = all_annotations
     return {"metadata": meta, "spec": full_spec}
+
+
+def _with_claims(main: Manifest, options: PodOptions) -> Manifest:
+    """Return the main container with all of the pod's claims, unless its resources choose some.
+
+    Kubernetes would otherwise reserve a GPU for the pod, and hide it from the container.
+    """
+    claims = main["resources"].get("claims")
+    if claims is None:
+        claims = [{"name": claim.name} for claim in options.resource_claims]
+    return {**main, "resources": {**main["resources"], "claims": claims}}
 
 
 def _init_container(given: Manifest) -> Manifest:
@@ -130,6 +144,7 @@ def _placement(options: PodOptions, selector: Mapping[str, str]) -> Manifest:
             {"labelSelector": {"matchLabels": dict(selector)}, **constraint}
             for constraint in options.topology_spread_constraints
         ],
+        "resourceClaims": [claim.model_dump(by_alias=True, exclude_none=True) for claim in options.resource_claims],
         "priorityClassName": options.priority_class_name,
         "runtimeClassName": options.runtime_class_name,
         "schedulerName": options.scheduler_name,

@@ -28,7 +28,7 @@ EVENT_SECONDS = 15.0
 DELETED_SECONDS = 600.0
 """How long a deletion is remembered. No request takes that long."""
 
-_POD_FIELDS = ("nodeName", "schedulerName", "schedulingGates", "volumes")
+_POD_FIELDS = ("nodeName", "resourceClaims", "schedulerName", "schedulingGates", "volumes")
 
 
 class _Deletion(NamedTuple):

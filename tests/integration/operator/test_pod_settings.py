@@ -75,3 +75,13 @@ def test_both_take(judging_server: Any, settings: dict[str, Any]) -> None:
 def test_both_refuse(judging_server: Any, settings: dict[str, Any]) -> None:
     assert refusal_of_server(judging_server, settings)
     assert len(errors_of_validate(settings)) == 1
+
+
+@pytest.mark.parametrize(("name", "is_refused"), [("gpu", False), ("other", True)])
+def test_both_refuse_a_claim_that_the_pod_lacks(control_plane: Any, name: str, is_refused: bool) -> None:
+    if control_plane.minor < 34:
+        pytest.skip(f"Kubernetes 1.{control_plane.minor} has no dynamic resource allocation")
+    claims = {"resourceClaims": [{"name": "gpu", "resourceClaimName": "shared"}]}
+    uses = {"resources": {"claims": [{"name": name}]}}
+    for settings in (claims | uses, claims | {"initContainers": [{"name": "get", "image": "get", **uses}]}):
+        assert bool(refusal_of_server(control_plane, settings)) == bool(errors_of_validate(settings)) == is_refused

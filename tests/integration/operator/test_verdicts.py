@@ -30,6 +30,7 @@ BASE: dict[str, Any] = {
         "security": {"tls": {}},
     },
 }
+CLAIM = {"name": "gpu", "resourceClaimName": "shared"}
 TARGET = {"name": "accuracy", "atLeast": "0.9"}
 OUTSIDE = {"name": "site", "external": True, "maxLearners": 2}
 
@@ -71,6 +72,7 @@ VALID: dict[str, tuple[Any, ...]] = {
     "learnerGroups.0.env": ([{"name": "A", "value": ""}, {"name": "B", "valueFrom": {"fieldRef": {}}}],),
     "learnerGroups.0.podLabels": ({"example.test/team": "x"},),
     "learnerGroups.0.resources": ({"limits": {"nvidia.com/gpu": 1}},),
+    "learnerGroups.0.resourceClaims": ([{"name": "a", "resourceClaimTemplateName": "one.gpu"}, CLAIM],),
     "learnerGroups.0.tolerations": ([{"operator": "Exists"}],),
     "learnerGroups.0.imagePullSecrets": ([{"name": "registry"}],),
     "controller.sourceRef": ({"name": "rules"},),
@@ -158,6 +160,13 @@ INVALID: dict[str, tuple[Any, ...]] = {
     ),
     "learnerGroups.0.podLabels": ({"metisfl.dev/group": "b"}, {"app.kubernetes.io/name": "x"}, {"team": "x" * 64}),
     "learnerGroups.0.resource": ({},),
+    "learnerGroups.0.resourceClaims": (
+        [{"name": "gpu"}],
+        [{**CLAIM, "resourceClaimTemplateName": "one-gpu"}],
+        [CLAIM, CLAIM],
+        [{**CLAIM, "name": "GPU"}],
+    ),
+    "controller.resourceClaims": ([{"name": "gpu"}],),
     "learnerGroups.0.imagePullSecrets": (["registry"], [{"secret": "registry"}]),
     "controller.memoryBudget": ("512", "0Mi", "4 Gi"),
     "controller.transferProcesses": (-1, 65),

@@ -19,7 +19,8 @@ Build = Callable[..., Federation]
 
 GROUP = {
     "name": "a",
-    "resources": {"limits": {"memory": "1Gi", "nvidia.com/gpu": 1}},
+    "resources": {"limits": {"memory": "1Gi", "nvidia.com/gpu": 1}, "claims": [{"name": "gpu"}]},
+    "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "one-gpu"}],
     "imagePullSecrets": [{"name": "team"}],
     "nodeSelector": {"site": "a"},
 }
@@ -38,6 +39,7 @@ def test_by_default_it_has_the_groups_options_but_no_gpu(federation: Build, owne
     parent = federation(learnerGroups=[{**GROUP, "aggregator": {"learners": 2}}], controller=CONTROLLER)
     pod = pod_of_aggregator(parent, owner, settings)
     assert pod["containers"][1]["resources"] == {"limits": {"memory": "1Gi"}}
+    assert "resourceClaims" not in pod
     assert pod["imagePullSecrets"] == [{"name": "platform"}, {"name": "team"}]
     assert (pod["nodeSelector"], pod.get("affinity")) == ({"site": "a"}, None)
     unplaced = federation(learnerGroups=[{"name": "a", "aggregator": {"learners": 2}}], controller=CONTROLLER)

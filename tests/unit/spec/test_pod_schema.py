@@ -48,6 +48,8 @@ def validate(tmp_path):
         ({"volumes": [{"name": "d", "claimName": "c"}]}, "volumes[0].claimName: unknown field here; put it below pers"),
         ({"volumes": [{"name": "d"}], "volumeMounts": [{"name": "d"}]}, "volumeMounts[0].mountPath: is required"),
         ({"volumeMounts": [{"name": "d", "mountPath": "/d"}]}, "volumeMounts[0].name: volumes has no 'd'"),
+        ({"resources": {"claims": [{"name": "d"}]}}, "resources.claims[0].name: the pod's resourceClaims has no 'd'"),
+        ({"resources": {"claims": ["d"]}}, "resources.claims[0]: 'd' is not a mapping"),
         ({"resources": {"requests": {"nvidia.com/gpu": 1}}}, "resources.requests.'nvidia.com/gpu': needs a limit"),
         ({"resources": {"limits": {"nvidia.com/gpu": 0.5}}}, "resources.limits.'nvidia.com/gpu': must be a whole"),
         ({"tolerations": [{"operator": "Exists", "value": "a"}]}, "tolerations[0].value: cannot be set with the op"),

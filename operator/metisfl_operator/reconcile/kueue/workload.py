@@ -41,7 +41,8 @@ def _request_digest(queue: str, pod_sets: list[Manifest]) -> str:
     def needs(pod: Manifest) -> object:
         containers = [*pod.get("initContainers", ()), *pod["containers"]]
         resources = [(container.get("resources"), container.get("restartPolicy")) for container in containers]
-        return resources, [pod.get(key) for key in _SCHEDULING]
+        # Pods without claims keep the digest of earlier releases, and so their admission.
+        return resources, [pod.get(key) for key in _SCHEDULING], *pod.get("resourceClaims", ())
 
     requests = sorted((pod_set["name"], pod_set["count"], needs(pod_set["template"]["spec"])) for pod_set in pod_sets)
     return digest([queue, requests])
