@@ -45,7 +45,7 @@ def validate():
 
 
 # Without MetisFL: for epoch in range(10):
-for epoch in script.rounds(model, examples=loader, test_examples=test, evaluate=validate, alone=10):
+for epoch in script.rounds(model, examples=loader, test_examples=test, evaluate=validate, keep=[optimizer], alone=10):
     sampler.set_epoch(epoch)
     for x, y in loader:
         optimizer.zero_grad()
