@@ -202,7 +202,7 @@ tracking: $(TRACKING)/.ready ## spec.tracking with a real MLflow server on loopb
 	$(PYTEST) -m slow tests/tracking
 
 # Ray contacts outside addresses by default, so the test runs it in a network namespace with only loopback.
-ray: $(READY) ## Simulate on a Ray cluster of two nodes, one of which is killed (Linux)
+ray: $(READY) ## Simulate on Ray clusters: with a node that is killed, and with stand-ins for GPUs (Linux)
 	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[ray]'
 	$(PYTEST) tests/ray
 
