@@ -39,6 +39,7 @@ def rounds(
     keep: Iterable[Any] | None = None,
     input_names: Mapping[str, Iterable[Any]] | None = None,
     version: Version = "result",
+    keep_bfloat16: bool = False,
 ) -> Iterator[Epoch]:
     """Use this function in place of `range(epochs)` in a training loop. In each round, the function loads the global
     model into `model`, lets the loop's body run `training.epochs` times, and sends the trained weights to the
@@ -71,6 +72,9 @@ def rounds(
       kind. Pass `{}` to declare no names at all, or `{"classes": []}` to leave out one kind.
     - `version`: "result" for the run's result, which is the best version if the federation keeps one, or "final". The
       objects in `keep` are those of the last round in both cases.
+    - `keep_bfloat16`: if true, a module's trainable bfloat16 parameters stay as they are, and small steps are rounded
+      away. By default, trainable 16-bit parameters are converted to float32 when the loop begins, unless the
+      federation's stored model has 16 bits. The module then computes in its original type, under torch.autocast.
 
     Each rank saves the objects in `keep` after each round. If a round crashes, diverges, is cancelled or is repeated,
     the changes that it made to these objects are discarded. After a restart, an optimiser in `keep` uses its saved
@@ -104,7 +108,15 @@ def rounds(
     with refusals(exchange):
         kept = None if keep is None else Kept(keep, exchange.read_settings())
     loop = Loop(exchange, evaluate, kept, ScriptNames(input_names), version, watches_checkpoints=True)
-    return loop.run(model, send, examples, test_examples, batch_size=batch_size, not_trainable=not_trainable)
+    return loop.run(
+        model,
+        send,
+        examples,
+        test_examples,
+        batch_size=batch_size,
+        not_trainable=not_trainable,
+        keep_bfloat16=keep_bfloat16,
+    )
 
 
 def federate(
@@ -114,6 +126,7 @@ def federate(
     send: str | Collection[str] = "trainable",
     input_names: Mapping[str, Iterable[Any]] | None = None,
     version: Version = "result",
+    keep_bfloat16: bool = False,
 ) -> None:
     """Connect a trainer to the federation, so that a single call of `trainer.train()` (Transformers or TRL) or
     `trainer.fit()` (Lightning) runs all rounds. The trainer's optimiser, schedule and data order continue from round to
@@ -125,6 +138,7 @@ def federate(
       during training.
     - `input_names`: as for `rounds`. The tokenizer may also be in the trainer's processor, collator or data module.
     - `version`: the version that the trainer's model holds after training, as for `rounds`.
+    - `keep_bfloat16`: as for `rounds`. Lightning's precision "bf16-true" has the same effect.
 
     With Transformers, the learner reports the metrics of `trainer.evaluate()` without the prefix `eval_`, so
     `eval_loss` becomes `loss`. With Lightning, it reports the metrics that the LightningModule logs during validation.
@@ -151,14 +165,21 @@ def federate(
         return
     with refusals(exchange):
         _require_known(trainer)
+    options: dict[str, Any] = {
+        "keep": keep,
+        "send": send,
+        "input_names": input_names,
+        "version": version,
+        "keep_bfloat16": keep_bfloat16,
+    }
     if hasattr(trainer, "fit_loop"):
         from metisfl_learner.script.lightning_trainer import add_rounds
 
-        add_rounds(trainer, exchange, keep=keep, send=send, input_names=input_names, version=version)
+        add_rounds(trainer, exchange, **options)
     else:
         from metisfl_learner.script.transformers_callback import Rounds
 
-        trainer.add_callback(Rounds(trainer, exchange, keep=keep, send=send, input_names=input_names, version=version))
+        trainer.add_callback(Rounds(trainer, exchange, **options))
 
 
 def _require_known(trainer: Any) -> None:

@@ -122,6 +122,7 @@ class LoopSettings:
     evaluator: bool = False
     all_trainable: bool = False
     earlier_layout: bool = False
+    widens_16_bits: bool = False
     states: str = ""
     """The folder of the script's kept states; empty if it cannot keep any."""
     initial_state: str = ""

@@ -308,6 +308,7 @@ def _settings(context: LearnerContext, states: KeptStates | None) -> LoopSetting
         evaluator=context.evaluator,
         all_trainable=context.all_trainable,
         earlier_layout=context.earlier_layout,
+        widens_16_bits=context.widens_16_bits,
     )
     if states is None or states.root is None or context.evaluator:
         return settings

@@ -17,7 +17,7 @@ from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.checks.example_sets.comparison import compare_with_earlier
 from metisfl_learner.checks.ignored_settings import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE, is_same, warn_of_ignored
 from metisfl_learner.checks.notes import log_once
-from metisfl_learner.checks.training_checks import check_steps, warn_of_earlier_layout
+from metisfl_learner.checks.training_checks import check_steps, note_widening, warn_of_earlier_layout
 from metisfl_learner.learner import (
     Evaluation,
     Learner,
@@ -110,6 +110,8 @@ class ScriptLearner(Learner):
         self.has_personal_weights = bool(described["personal"])
         self.input_names = InputNames.from_json(described["input_names"]).lists
         context = self.context
+        if described.get("has_widened"):
+            note_widening(context)
         context.layouts.differ = described["has_earlier_layout"]
         # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
         trains_statistics = context.all_trainable and not context.plain_mean

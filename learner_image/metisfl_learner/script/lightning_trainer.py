@@ -24,7 +24,14 @@ _REFUSED_CALLBACKS = {
 
 
 def add_rounds(
-    trainer: Any, exchange: Exchange, *, keep: bool, send: Any, input_names: GivenNames, version: Version
+    trainer: Any,
+    exchange: Exchange,
+    *,
+    keep: bool,
+    send: Any,
+    input_names: GivenNames,
+    version: Version,
+    keep_bfloat16: bool,
 ) -> None:
     """Add the callback that runs the rounds to a trainer. Raises ValueError for a trainer that cannot be federated."""
     with refusals(exchange):
@@ -32,11 +39,15 @@ def add_rounds(
     # Lightning has two packages, each of which only accepts its own callbacks.
     package = type(trainer.fit_loop).__module__.partition(".loops.")[0]
     callback_class = type("Rounds", (_Rounds, importlib.import_module(package).Callback), {})
-    trainer.callbacks.insert(0, callback_class(exchange, keep, send, ScriptNames(input_names), version))
+    keep_bfloat16 |= trainer.precision == "bf16-true"
+    trainer.callbacks.insert(0, callback_class(exchange, keep, send, ScriptNames(input_names), version, keep_bfloat16))
 
 
 class _Rounds:
-    def __init__(self, exchange: Exchange, keep: bool, send: Any, names: ScriptNames, version: Version) -> None:
+    def __init__(
+        self, exchange: Exchange, keep: bool, send: Any, names: ScriptNames, version: Version, keep_bfloat16: bool
+    ) -> None:
+        self._keep_bfloat16 = keep_bfloat16
         self._exchange = exchange
         self._names = names
         self._keep = keep
@@ -69,7 +80,9 @@ class _Rounds:
         evaluate = partial(self._evaluate, trainer) if test_examples else None
         names = replace(self._names, holders=(trainer.datamodule,))
         self._loop = Loop(self._exchange, evaluate, kept, names, self._version)
-        self._epochs = self._loop.run(module, self._send, loader, held_out, step_size, smallest_step_size)
+        self._epochs = self._loop.run(
+            module, self._send, loader, held_out, step_size, smallest_step_size, keep_bfloat16=self._keep_bfloat16
+        )
         self._advance(trainer)
         if self._position and not self._ended:
             self._restore_position(trainer)

@@ -176,6 +176,8 @@ class Loop:
         batch_size: int | None,
         smallest_batch: int | None = None,
         not_trainable: Collection[str] = (),
+        *,
+        keep_bfloat16: bool = False,
     ) -> Generator[Epoch]:
         """Describe the model to the learner, and yield the epochs of all rounds, as `script.rounds` documents. If steps
         continue over the ends of epochs, `smallest_batch` is the size of an epoch's last step."""
@@ -199,7 +201,7 @@ class Loop:
             elif isinstance(examples, Sized) and hasattr(examples, "batch_sampler"):
                 with suppress(TypeError):  # A DataLoader has no length if its sampler has none.
                     self._epoch_steps = len(examples)
-            self._model = model = model_of(trained, send, not_trainable, self._settings)
+            self._model = model = model_of(trained, send, not_trainable, self._settings, keep_bfloat16=keep_bfloat16)
             model.warnings.update(doubts)
             names = self._names.declared(model, examples, test_examples).to_json()
             sizes = {**counts, "batch_size": size, "smallest_batch": smallest_batch or size}
@@ -294,6 +296,7 @@ class Loop:
             "not_trainable": model.not_trainable,
             "ties": model.ties,
             "has_earlier_layout": model.has_earlier_layout,
+            "has_widened": model.has_widened,
             "personal": model.personal,
             "wants_result": self._version == "result",
             "keeps": self._kept is not None,

@@ -28,6 +28,8 @@ class ScriptModel(Protocol):
     """Whether each rank has only a part of some tensors."""
     has_earlier_layout: bool
     """Whether `LoopSettings.earlier_layout` changes which tensors are sent, frozen or not trainable."""
+    has_widened: bool
+    """Whether trainable 16-bit parameters were converted to float32."""
     warnings: dict[str, str]
     """The messages of the warnings so far, by reason."""
 
@@ -87,7 +89,9 @@ def complete(model: Any, evaluate: Callable[[], object] | None) -> None:
         initialise_lazy_layers(model, evaluate)
 
 
-def model_of(model: Any, send: Any, not_trainable: Collection[str], settings: LoopSettings) -> ScriptModel:
+def model_of(
+    model: Any, send: Any, not_trainable: Collection[str], settings: LoopSettings, *, keep_bfloat16: bool
+) -> ScriptModel:
     """Return the `ScriptModel` for a torch module or a dictionary of arrays. Raises ValueError and TypeError."""
     if isinstance(model, dict):
         return Arrays(model, not_trainable, settings)
@@ -102,7 +106,14 @@ def model_of(model: Any, send: Any, not_trainable: Collection[str], settings: Lo
         )
     from metisfl_learner.adapters.torch.script_model import ScriptModule
 
-    return ScriptModule(model, send, evaluator=settings.evaluator, earlier_layout=settings.earlier_layout)
+    return ScriptModule(
+        model,
+        send,
+        evaluator=settings.evaluator,
+        earlier_layout=settings.earlier_layout,
+        widens_16_bits=settings.widens_16_bits,
+        keep_bfloat16=keep_bfloat16,
+    )
 
 
 def place_of(model: ScriptModel) -> tuple[int, int]:
@@ -119,6 +130,7 @@ class Arrays:
 
     personal: Sequence[str] = ()
     sharded = False
+    has_widened = False  # The script may hold its arrays elsewhere too, so they cannot be replaced.
 
     def __init__(self, arrays: dict[str, Any], not_trainable: Collection[str], settings: LoopSettings) -> None:
         not_arrays = [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]

@@ -34,7 +34,9 @@ class Rounds(TrainerCallback):
         send: Any = "trainable",
         input_names: GivenNames = None,
         version: Version = "result",
+        keep_bfloat16: bool = False,
     ) -> None:
+        self._keep_bfloat16 = keep_bfloat16
         self._input_names = input_names
         self._version = version
         self._trainer = trainer
@@ -73,7 +75,9 @@ class Rounds(TrainerCallback):
         kept = _KeptTrainer(trainer, loader, self._settings) if self._keeps else None
         names = ScriptNames(self._input_names, (getattr(trainer, "processing_class", None), trainer.data_collator))
         self._loop = Loop(self._exchange, self._evaluate if test_examples else None, kept, names, self._version)
-        self._epochs = self._loop.run(trainer.model, self._send, train, test, step_size, smallest_step_size)
+        self._epochs = self._loop.run(
+            trainer.model, self._send, train, test, step_size, smallest_step_size, keep_bfloat16=self._keep_bfloat16
+        )
         self._advance(state, control)
         is_resumed = kept and self._settings.current_state and state.global_step
         if is_resumed and self._last_step is not None:

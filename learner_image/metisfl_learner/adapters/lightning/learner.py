@@ -21,7 +21,7 @@ from metisfl_learner.adapters.torch.batches import Collate, DatasetBatches, Exam
 from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.module_learner import ModuleLearner
 from metisfl_learner.adapters.torch.tensors.sending import Send
-from metisfl_learner.adapters.torch.widening import required_autocast, trained_16_bit_types, widen
+from metisfl_learner.adapters.torch.widening import required_autocast, types_to_widen, widen
 from metisfl_learner.checks.ignored_settings import check_setting
 from metisfl_learner.checks.training_checks import check_steps, note_widening
 from metisfl_learner.learner import Evaluation, LearnerContext, TaskCancelled, TrainingResult, TrainingTask, Weights
@@ -104,7 +104,7 @@ class LightningLearner(ModuleLearner):
             precision = trainer.precision
             self._batches_per_trainer_step: int = trainer.accumulate_grad_batches
 
-        narrow_types = trained_16_bit_types(model) - ({torch.bfloat16} if keep_bfloat16 else set())
+        narrow_types = types_to_widen(model, keep_bfloat16=keep_bfloat16)
         if narrow_types and context.widens_16_bits and precision in ("32-true", *_MIXED_PRECISIONS):
             note_widening(context)
             widen(model, narrow_types)

@@ -37,6 +37,7 @@ from metisfl_learner.adapters.torch.optimizers import (
     learning_rates,
     require_factory,
 )
+from metisfl_learner.adapters.torch.own_loops import widen_for_own_loops
 from metisfl_learner.adapters.torch.precision import KeptScale, needs_float32
 from metisfl_learner.adapters.torch.privacy.batch_dependent_losses import (
     Coupling,
@@ -56,7 +57,7 @@ from metisfl_learner.adapters.torch.tensors.sending import Send
 from metisfl_learner.adapters.torch.widening import (
     faster_autocast,
     required_autocast,
-    trained_16_bit_types,
+    types_to_widen,
     widen,
     widened_batch,
 )
@@ -147,7 +148,7 @@ class TorchLearner(ModuleLearner):
       is stepped once per round.
     - Trainable 16-bit parameters are trained and saved in float32, unless the federation's stored model has 16 bits.
       The learner then uses mixed precision if frozen parameters have 16 bits, or if the device is faster with bfloat16.
-      A subclass that overrides `train` or `evaluate` is only converted if it has no frozen 16-bit parameters.
+      If a subclass overrides `train` or `evaluate`, the model enters that autocast itself, in its original type.
     - torch.compile and DataParallel add the prefixes `_orig_mod.` and `module.` to the names of a model's tensors. The
       learner saves the tensors without these prefixes, unless your subclass overrides `train` or `evaluate`.
 
@@ -193,15 +194,23 @@ class TorchLearner(ModuleLearner):
 
         device = move_to_device(context, model, loss)
         scales_loss = mixed_precision == torch.float16
-        narrow_types = self.__types_to_widen(context, model, keep_bfloat16=keep_bfloat16)
-        if torch.float16 not in narrow_types and needs_float32(model, optimizer, mixed_precision):
+        narrow_types = types_to_widen(model, keep_bfloat16=keep_bfloat16) if context.widens_16_bits else set()
+        has_own_loops = any(getattr(type(self), name).__module__ != __name__ for name in ("train", "evaluate"))
+        self._enters_autocast = has_own_loops and bool(narrow_types)
+        """Whether the model enters autocast itself, for a subclass's loops."""
+        if needs_float32(model, optimizer, mixed_precision):
             narrow_types.add(torch.float16)
+            self._enters_autocast = False
         self._is_widened = bool(narrow_types)
         if self._is_widened:
             note_widening(context)
-            widen(model, narrow_types)
-            if isinstance(loss, nn.Module):
-                widen(loss, narrow_types)
+            if self._enters_autocast:
+                original_type = widen_for_own_loops(model, narrow_types)
+                mixed_precision = mixed_precision or original_type
+            else:
+                widen(model, narrow_types)
+                if isinstance(loss, nn.Module):
+                    widen(loss, narrow_types)
             mixed_precision = mixed_precision or required_autocast(model)
             if context.widens_16_bits:
                 mixed_precision = mixed_precision or faster_autocast(device)
@@ -236,16 +245,6 @@ class TorchLearner(ModuleLearner):
                 "validation_step() and configure_optimizers(). metisfl_learner.adapters.lightning.LightningLearner "
                 "runs them. To train without them, pass `loss`",
             )
-
-    def __types_to_widen(self, context: LearnerContext, model: nn.Module, *, keep_bfloat16: bool) -> set[torch.dtype]:
-        """Return the 16-bit types whose trainable parameters are converted to float32."""
-        modules = {getattr(type(self), name).__module__ for name in ("train", "evaluate")}
-        # The loops of a subclass would not enter the autocast that frozen 16-bit parameters then need.
-        lacks_autocast = modules != {__name__} and required_autocast(model) is not None
-        if lacks_autocast or not context.widens_16_bits:
-            return set()
-        kept_types = {torch.bfloat16} if keep_bfloat16 else set()
-        return trained_16_bit_types(model) - kept_types
 
     def set_examples(self, train: Examples | None, test: Examples | None) -> None:
         """Set the training and held-out data of the current client. Call this in `Reusable.load_client`, instead of

@@ -47,7 +47,8 @@ def compare_outputs(
         with seeded(0, learner.model.parameters()):
             batch = _first_held_out(learner, _EXAMPLES if predictor.read else _ROWS)
         # A widened model only needs autocast for frozen 16-bit parameters, and is more exact without it.
-        needs_autocast = learner._is_widened and required_autocast(learner.model) is not None
+        has_frozen_16_bits = required_autocast(learner.model) is not None
+        needs_autocast = learner._enters_autocast or (learner._is_widened and has_frozen_16_bits)
         with seeded(0, learner.model.parameters()):
             outputs, targets = learner._autocast_forward(batch) if needs_autocast else learner._forward(batch)
         call = learner._loss(outputs, targets).call

@@ -15,6 +15,7 @@ from metisfl.wire.layout import TensorSpec
 from metisfl_learner.adapters.stepped import trained_by, warn_of_unsent
 from metisfl_learner.adapters.torch.generators import DeviceGenerator, accelerators_of
 from metisfl_learner.adapters.torch.names import module_names
+from metisfl_learner.adapters.torch.own_loops import widen_for_own_loops
 from metisfl_learner.adapters.torch.saving import observe_saving
 from metisfl_learner.adapters.torch.tensors import quantized, shards
 from metisfl_learner.adapters.torch.tensors import weights as state
@@ -37,6 +38,7 @@ from metisfl_learner.adapters.torch.tensors.sending import (
 from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names, unwrapped
 from metisfl_learner.adapters.torch.weight_copies import Offsets, move_copies, offsets_of
+from metisfl_learner.adapters.torch.widening import types_to_widen
 from metisfl_learner.learner import Array, Weights
 
 
@@ -46,11 +48,24 @@ class ScriptModule:
     Tensor names lack the prefixes of wrappers.
     """
 
-    def __init__(self, model: nn.Module, send: Send, *, evaluator: bool = False, earlier_layout: bool = False) -> None:
+    def __init__(
+        self,
+        model: nn.Module,
+        send: Send,
+        *,
+        evaluator: bool = False,
+        earlier_layout: bool = False,
+        widens_16_bits: bool = False,
+        keep_bfloat16: bool = False,
+    ) -> None:
         require_shapes(model)
         shards.reshard(model)
         shards.require_loadable(model)
         self._module = module = unwrapped(model)
+        narrow_types = types_to_widen(module, keep_bfloat16=keep_bfloat16)
+        self.has_widened = widens_16_bits and bool(narrow_types)
+        if self.has_widened:
+            widen_for_own_loops(module, narrow_types)
         self._names = names = SentNames(plain_names(module))
         quantized.keep_format(module)
         self._structure = Structure(module)

@@ -5,7 +5,7 @@ fine-tuning are that small.
 """
 
 from collections.abc import Collection, Mapping
-from itertools import chain
+from itertools import chain, filterfalse
 from typing import Any
 
 import torch
@@ -13,12 +13,15 @@ from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.batches import mapped
 from metisfl_learner.adapters.torch.tensors.quantized import is_packed
+from metisfl_learner.adapters.torch.tensors.shards import is_sharded
 
 SIXTEEN_BITS = frozenset({torch.bfloat16, torch.float16})
 
 
-def trained_16_bit_types(model: nn.Module) -> set[torch.dtype]:
-    return {parameter.dtype for parameter in model.parameters() if parameter.requires_grad} & SIXTEEN_BITS
+def types_to_widen(model: nn.Module, *, keep_bfloat16: bool) -> set[torch.dtype]:
+    """Return the 16-bit types of a model's trainable parameters, without bfloat16 if that is kept."""
+    types = {parameter.dtype for parameter in model.parameters() if parameter.requires_grad} & SIXTEEN_BITS
+    return types - {torch.bfloat16} if keep_bfloat16 else types
 
 
 def widen(model: nn.Module, types: Collection[torch.dtype]) -> None:
@@ -27,23 +30,30 @@ def widen(model: nn.Module, types: Collection[torch.dtype]) -> None:
     Frozen parameters are most of the memory of a model with adapters, so they stay, and with them their layers'
     buffers. In float16, only frozen matrices do, because stored models have the other tensors in float32.
     """
+    tensors: list[Tensor] = []
     for layer in model.modules():
         frozen = []
         for parameter in layer.parameters(recurse=False):
             if parameter.dtype not in types:
                 continue
             if parameter.requires_grad or (parameter.dtype == torch.float16 and parameter.ndim <= 1):
-                _to_float32(parameter)
+                tensors.append(parameter)
             else:
                 frozen.append(parameter)
 
         for buffer in layer.buffers(recurse=False):
             if buffer.dtype in types and (buffer.dtype == torch.float16 or not frozen):
-                _to_float32(buffer)
+                tensors.append(buffer)
 
         is_normalisation = all(parameter.ndim == 1 for parameter in frozen) and not any(layer.children())
         if frozen and is_normalisation and _match_inputs not in layer._forward_pre_hooks.values():
             layer.register_forward_pre_hook(_match_inputs)
+
+    for tensor in filterfalse(is_sharded, tensors):
+        _to_float32(tensor)
+    if sharded := set(filter(is_sharded, tensors)):
+        # FSDP2 has buffers of its own for the shards, and renews them in this method.
+        model._apply(lambda tensor: tensor.float() if tensor in sharded else tensor)  # type: ignore[no-untyped-call]
 
 
 def required_autocast(model: nn.Module) -> torch.dtype | None:
