@@ -215,6 +215,7 @@ class Conductor:
         if not is_repeated:
             self.monitoring.monitor.after_round(command)
         self.outputs.delivery.notify()  # It copies committed versions to the output destination.
+        await self.committed.checkpoints.take_checksums()
 
     async def _record_metrics(self, command: m.RecordMetrics) -> None:
         """Store the metrics of a version, and show them in the gauges and the log."""

@@ -279,7 +279,7 @@ def _federation_document(
         evaluator_metrics=_newest(evaluations.evaluator_metrics, published),
         **pooled_figures(conductor, evaluations.totals),
         result=_result(conductor),
-        global_model=_global_model(published_version or latest),
+        global_model=_global_model(published_version or committed.checkpoints.latest_with_checksums),
         best=results.best,
         has_personal_tensors=results.has_personal_tensors,
         named_models=list(named_models) or None,

@@ -8,7 +8,7 @@ import hashlib
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from io import BufferedReader
 from pathlib import Path
@@ -43,26 +43,50 @@ def write_model(path: Path, layout: Layout, model: Buffer, metadata: dict[str, s
 
 def write_tensors(path: Path, tensors: Mapping[str, NDArray[Any]], metadata: dict[str, str]) -> tuple[str, int]:
     """Write a file of contiguous arrays, sync it, and rename it. Returns its SHA-256 and its size in bytes."""
+    # Hash a large model in another thread while it is written, unless that would read mapped files twice.
+    if _total_bytes(tensors) >= _HASHED_BESIDE_BYTES and not any(map(is_mapped, tensors.values())):
+        sha256, size = write_while_hashing(path, tensors, metadata)
+        return sha256.result(), size
+    digest = hashlib.sha256()
+    size = _write_durably(path, _hashed(digest.update, content(tensors, metadata)), _total_bytes(tensors))
+    return digest.hexdigest(), size
+
+
+def write_while_hashing(
+    path: Path, tensors: Mapping[str, NDArray[Any]], metadata: dict[str, str]
+) -> tuple[Future[str], int]:
+    """Write a file as `write_tensors` does, but do not wait for its SHA-256. The arrays must not change until then."""
+
+    def sha256() -> str:
+        digest = hashlib.sha256()
+        for piece in content(tensors, metadata):
+            digest.update(piece.data)
+        return digest.hexdigest()
+
+    hashing = in_hashing_thread(sha256)
+    return hashing, _write_durably(path, content(tensors, metadata), _total_bytes(tensors))
+
+
+def in_hashing_thread[T](call: Callable[[], T]) -> Future[T]:
+    """Call a function in a thread of its own, which ends with it."""
+    thread = ThreadPoolExecutor(1, thread_name_prefix="hashing")
+    result = thread.submit(call)
+    thread.shutdown(wait=False)
+    return result
+
+
+def _total_bytes(tensors: Mapping[str, NDArray[Any]]) -> int:
+    return sum(tensor.nbytes for tensor in tensors.values())
+
+
+def _write_durably(path: Path, content: Iterable[Buffer], nbytes: int) -> int:
+    """Write a file with about `nbytes` under a temporary name, sync it, and rename it. Returns its size."""
     make_directory(path.parent)
     unfinished = path.with_suffix(".tmp")
-    nbytes = sum(tensor.nbytes for tensor in tensors.values())
-    with ThreadPoolExecutor(1, thread_name_prefix="hashing") as thread:
-        digest = hashlib.sha256()
-        pieces_of_file = content(tensors, metadata)
-        hashing = None
-
-        # Hash a large model in another thread while it is written, unless that would read mapped files twice.
-        if nbytes >= _HASHED_BESIDE_BYTES and not any(map(is_mapped, tensors.values())):
-            hashing = thread.submit(list, _hashed(digest.update, content(tensors, metadata)))
-        else:
-            pieces_of_file = _hashed(digest.update, pieces_of_file)
-
-        with renaming(unfinished, path):
-            size = _write(unfinished, pieces_of_file, large=nbytes >= LARGE_MODEL_BYTES)
-        sync(path.parent)
-        if hashing is not None:
-            hashing.result()
-    return digest.hexdigest(), size
+    with renaming(unfinished, path):
+        size = _write(unfinished, content, large=nbytes >= LARGE_MODEL_BYTES)
+    sync(path.parent)
+    return size
 
 
 def _hashed(update: Callable[[memoryview], None], content: Iterable[Buffer]) -> Iterator[Buffer]:

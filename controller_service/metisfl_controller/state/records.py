@@ -46,6 +46,11 @@ class StoredVersion:
     """Which of the version's models this is."""
 
     @property
+    def lacks_checksums(self) -> bool:
+        """Whether the file is stored, but `sha256` and `whole` are still being computed."""
+        return self.stored and not self.sha256
+
+    @property
     def published(self) -> PublishedFile:
         """The checksum and size of the file that users get, which has all tensors."""
         return self.whole or PublishedFile(self.sha256, self.bytes)

@@ -3,13 +3,18 @@
 A version is committed when its row is committed. Its model file was synced under its final name before, so the newest
 row always refers to a complete file, whenever the controller stops. All methods block. Call them from one thread at a
 time.
+
+SHA-256 can take several times as long as the disk, so a large version may be committed before its checksums are known.
+`record_checksums` must then be the next call. After a crash in between, the next start computes them from the file.
 """
 
+import hashlib
 import os
 import sqlite3
 import time
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import BinaryIO
@@ -45,7 +50,7 @@ from metisfl_controller.state.inspection import RESTORE
 from metisfl_controller.state.learner_code import LearnerCode, write_learner_code
 from metisfl_controller.state.members import Member, keep_first_groups, write_members
 from metisfl_controller.state.metric_details import MetricDetails, write_details
-from metisfl_controller.state.models import Allocate, read_model, write_tensors
+from metisfl_controller.state.models import Allocate, read_model, write_tensors, write_while_hashing
 from metisfl_controller.state.opening import Start, open_state
 from metisfl_controller.state.panels import read_panels, write_panel
 from metisfl_controller.state.partitions import PartitionTables
@@ -164,6 +169,14 @@ class Store:
         self.named_models = opened.named_models
         self._rule_states = opened.rule_states
         self._masked_sums = opened.masked_sums
+
+        self._with_checksums: Callable[[StoredVersion], StoredVersion] = self._hash_file
+        """Adds the checksums to the newest version if it lacks them."""
+        try:
+            self.record_checksums()
+        except BaseException:
+            self.close()
+            raise
 
     def close(self) -> None:
         self._database.close()
@@ -326,11 +339,17 @@ class Store:
         names: InputNames = NO_NAMES,
         *,
         beside_named_models: bool = False,
+        hashes_later: bool = False,
     ) -> StoredVersion:
-        """Write the file of the global model of a version that will be committed."""
+        """Write the file of the global model of a version that will be committed.
+
+        With `hashes_later`, the result lacks its checksums, and `model` must not change until `record_checksums`.
+        """
         if not self._checkpoints:
             return StoredVersion(version, sha256="", bytes=0, created_at=time.time(), stored=False)
-        return self._write_version_file(version, layout, model, names, beside_named_models=beside_named_models)
+        return self._write_version_file(
+            version, layout, model, names, beside_named_models=beside_named_models, hashes_later=hashes_later
+        )
 
     def write_named_models(
         self, version: int, layout: Layout, models: Mapping[str, Buffer], names: InputNames = NO_NAMES
@@ -370,6 +389,24 @@ class Store:
 
         self._masked_sums.clean()
         self._prune(keep, self.keep_versions)
+
+    def record_checksums(self) -> None:
+        """Wait for the checksums of the newest version and record them, if it lacks them. Raises StateError."""
+        with_checksums, self._with_checksums = self._with_checksums, self._hash_file
+        number = self.history.newest_number()
+        newest = None if number is None else self.history.version(number)
+        if newest is not None and newest.lacks_checksums:
+            with self._reading(f"model version {number}"):
+                complete = with_checksums(newest)
+            with transaction(self._database):
+                self._versions.add_checksums(complete)
+
+    def _hash_file(self, version: StoredVersion) -> StoredVersion:
+        """Return a version with the checksums of its file. Raises OSError or ValueError."""
+        self.snapshot()  # This finds the unsent tensors.
+        with self.path(version).open("rb") as file:
+            sha256 = hashlib.file_digest(file, "sha256").hexdigest()
+        return replace(version, sha256=sha256, whole=self._versions.describe(self.path(version)))
 
     def make_room(self, keep: Set[int]) -> None:
         """Remove the files that the next commit would remove, so that they and the new version never take space
@@ -475,6 +512,7 @@ class Store:
         name: str = GLOBAL_MODEL,
         *,
         beside_named_models: bool = False,
+        hashes_later: bool = False,
     ) -> StoredVersion:
         """Write the model file of a version, and return the record with which the version can be committed."""
         path = self.directory / "models" / model_file(version, name)
@@ -492,9 +530,13 @@ class Store:
             layout, encryption_metadata = self.encryption.file_of(version, layout, self._versions.ties)
             metadata |= encryption_metadata
         tensors = layout.views(model)
-        with self._versions.describing(tensors, metadata) as published:
-            sha256, size = write_tensors(path, tensors, metadata)
-            return StoredVersion(version, sha256, size, time.time(), stored=True, whole=published(), name=name)
+        published = self._versions.describing(tensors, metadata)
+        if hashes_later:
+            hashing, size = write_while_hashing(path, tensors, metadata)
+            self._with_checksums = lambda stored: replace(stored, sha256=hashing.result(), whole=published())
+            return StoredVersion(version, "", size, time.time(), stored=True)
+        sha256, size = write_tensors(path, tensors, metadata)
+        return StoredVersion(version, sha256, size, time.time(), stored=True, whole=published(), name=name)
 
     def _prune(self, keep: Set[int], newest: int) -> None:
         """Delete outdated rule states, and all model files except the `newest`, the possibly best ones, and those in

@@ -1,10 +1,9 @@
 """The table `versions`, and the model's unsent tensors."""
 
 import sqlite3
-from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -16,7 +15,7 @@ from metisfl.wire.encrypted import METADATA_KEY, encrypted_layout, encryption_in
 from metisfl.wire.layout import Layout
 from metisfl.wire.model_files import input_names_in
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
-from metisfl_controller.state.models import read_metadata
+from metisfl_controller.state.models import in_hashing_thread, read_metadata
 from metisfl_controller.state.published import PublishedForm
 from metisfl_controller.state.records import PublishedFile, StoredVersion
 
@@ -96,18 +95,15 @@ class VersionTable:
         form = self._form_of(file)
         return None if form is None else form.describe(file)
 
-    @contextmanager
     def describing(
         self, tensors: Mapping[str, NDArray[Any]], metadata: Mapping[str, str]
-    ) -> Iterator[Callable[[], PublishedFile | None]]:
-        """Describe a version in another thread while the caller writes its file, and yield a function that waits for
+    ) -> Callable[[], PublishedFile | None]:
+        """Describe a version in another thread while the caller writes its file. Returns a function that waits for
         the result of `describe`."""
         form = self._form_with(metadata)
         if form is None:
-            yield lambda: None
-            return
-        with ThreadPoolExecutor(1, thread_name_prefix="describing") as thread:
-            yield thread.submit(form.describe_tensors, tensors, metadata).result
+            return lambda: None
+        return in_hashing_thread(partial(form.describe_tensors, tensors, metadata)).result
 
     def open(self, file: Path) -> BinaryIO:
         """The published file of a version, for reading. Raises OSError or ValueError."""
@@ -122,6 +118,14 @@ class VersionTable:
             "INSERT INTO versions (version, file, sha256, bytes, created_at, stored) VALUES (?, ?, ?, ?, ?, ?)",
             (stored.version, stored.file, stored.sha256, stored.bytes, stored.created_at, stored.stored),
         )
+        self._insert_published(stored)
+
+    def add_checksums(self, stored: StoredVersion) -> None:
+        """Complete the rows of a version that was inserted without its checksums, in the caller's transaction."""
+        self._database.execute("UPDATE versions SET sha256 = ? WHERE version = ?", (stored.sha256, stored.version))
+        self._insert_published(stored)
+
+    def _insert_published(self, stored: StoredVersion) -> None:
         if stored.whole is not None:
             if input_names_in(read_metadata(self._directory / stored.file)):
                 migrate_state(self._database, PUBLISHED_INPUT_NAMES)

@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import threading
 import weakref
 
 import grpc
@@ -15,9 +16,9 @@ from metisfl.wire import frames, rpc
 from metisfl.wire.layout import aligned_zeros
 from metisfl_controller.aggregation import memory, spare_memory
 from metisfl_controller.aggregation.memory import LARGE_MODEL_BYTES, SLOTS
-from metisfl_controller.state import store
+from metisfl_controller.state import models, store
 from metisfl_controller.transfers import staging
-from tests.support.waiting import HANG_SECONDS
+from tests.support.waiting import HANG_SECONDS, until
 
 PARAMETERS = LARGE_MODEL_BYTES // 4 + 1000
 START = {"w": np.random.default_rng(0).standard_normal(PARAMETERS, np.float32)}
@@ -103,21 +104,43 @@ async def test_an_unchanged_model_is_noticed_although_the_earlier_one_has_left_t
         assert [warning["reason"] for warning in (await table.status())["warnings"]] == ["ModelUnchanged"]
 
 
+async def test_learners_do_not_wait_for_the_checksum_and_nobody_sees_a_version_without_it(training, monkeypatch):
+    go_on, in_thread = threading.Event(), models.in_hashing_thread
+    async with training(arrays=START, **rounds(3)) as (table, players, tasks):
+        monkeypatch.setattr(
+            models, "in_hashing_thread", lambda call: in_thread(lambda: go_on.wait(HANG_SECONDS) and call())
+        )
+        before = (await table.status())["globalModel"]
+        try:
+            model, _ = await play_round(players, tasks, START["w"])
+            fetching = asyncio.create_task(table.get("/v1/models/1"))
+            np.testing.assert_array_equal((await players[0].model(1))["w"], model)
+            status = await table.status()
+            assert (status["committedRounds"], status["globalModel"]) == (1, before)
+        finally:
+            go_on.set()
+        file = await fetching
+        status = await until(table.status, accept=lambda status: status["globalModel"] != before)
+
+    assert status["globalModel"]["sha256"] == hashlib.sha256(file.content).hexdigest()
+    assert status["globalModel"]["sha256"] in file.headers.values()
+
+
 @pytest.mark.parametrize(("keep", "expected"), [(1, [1, 1, 1]), (3, [1, 2, 2])])
 async def test_the_oldest_version_is_removed_before_the_next_is_written(training, monkeypatch, keep, expected):
-    earlier_files, write = [], store.write_tensors
+    earlier_files, write = [], store.write_while_hashing
 
     def count_and_write(path, *arguments):
         earlier_files.append(len(list(path.parent.glob("v*.safetensors"))))
         return write(path, *arguments)
 
-    monkeypatch.setattr(store, "write_tensors", count_and_write)
+    monkeypatch.setattr(store, "write_while_hashing", count_and_write)
     async with training(arrays=START, **rounds(4, keepVersions=keep)) as (table, players, tasks):
         model = START["w"]
         for _ in range(3):
             model, tasks = await play_round(players, tasks, model)
         file = await table.get("/v1/models/3")
 
-    assert earlier_files[1:] == expected
+    assert earlier_files == expected
     assert hashlib.sha256(file.content).hexdigest() in file.headers.values()
     np.testing.assert_array_equal((await asyncio.to_thread(load, file.content))["w"], model)

@@ -19,6 +19,7 @@ from metisfl.wire.tensor_files import read_header
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.kept_by_rule import state_view
+from metisfl_controller.aggregation.mapped import is_mapped
 from metisfl_controller.aggregation.memory import is_large
 from metisfl_controller.aggregation.rule import Rule, Staged
 from metisfl_controller.aggregation.rules.custom import Custom
@@ -216,7 +217,7 @@ class Versions:
         self.log.info("round begins", extra={"round": number})
 
         async with self._turn:
-            # A rule may then delete what it has kept for the version before.
+            # A rule may then delete what it has kept for the version before, and reuse the newest one's memory.
             await self.store_thread.wait_for_background()
             beginning = self.engine.begin(self._rule, self.serving.base)
         await self.store_thread.run(lambda store: store.record_start(started_at))
@@ -336,11 +337,19 @@ class Versions:
         may_hide_change = await self.serving.may_hide_change(model)
         named_models = rule.take_named_models()
 
+        # Learners need a large version on disk, but not its SHA-256. A mapped file is hashed in the same pass.
+        hashes_later = is_large(layout) and not is_mapped(model) and not self.serving.in_process
+
         def write_files(store: Store) -> tuple[StoredVersion, StoredState | None]:
             if is_large(layout):
                 store.make_room(keep)
             stored = store.write_model(
-                command.number, layout, model, self.model_format.input_names, beside_named_models=bool(named_models)
+                command.number,
+                layout,
+                model,
+                self.model_format.input_names,
+                beside_named_models=bool(named_models),
+                hashes_later=hashes_later,
             )
             return stored, store.write_rule_state(command.number, rule.state())
 

@@ -42,7 +42,13 @@ class Checkpoints:
         self._membership = membership
         self._warnings = warnings
         self.latest: StoredVersion | None = None
-        """The newest version; None until the initial model is committed."""
+        """The newest version; None until the initial model is committed. It may still lack its checksums."""
+        self._earlier: StoredVersion | None = None
+
+    @property
+    def latest_with_checksums(self) -> StoredVersion | None:
+        """The newest version, or the one before it while the checksums of the newest are computed."""
+        return self._earlier if self.latest and self.latest.lacks_checksums else self.latest
 
     async def load(self) -> Snapshot:
         """Find the newest version of an earlier controller, and give the model's format its layout and its key."""
@@ -96,14 +102,27 @@ class Checkpoints:
         keep: Set[int],
         named_models: Sequence[StoredVersion] | None = None,
     ) -> None:
-        """Commit a round with its version and any unsaved warnings. The files of the versions in `keep` stay."""
+        """Commit a round with its version and any unsaved warnings. The files of the versions in `keep` stay.
+
+        If the version lacks its checksums, later uses of the store wait for them, and `take_checksums` must follow.
+        """
         await self._membership.save_code()
         warnings = self._warnings.unsaved()
         await self._store_thread.run(
-            lambda store: store.commit_round(stored, record, state, keep, warnings, named_models)
+            lambda store: store.commit_round(stored, record, state, keep, warnings, named_models),
+            then=Store.record_checksums if stored.lacks_checksums else None,
         )
         self._membership.add_round(record)
+        self._earlier = self.latest_with_checksums
         self.latest = stored
+
+    async def take_checksums(self) -> None:
+        """Wait until the checksums of the newest version are stored, and add them to `latest`."""
+        latest = self.latest
+        if latest is not None and latest.lacks_checksums:
+            complete = await self._store_thread.read(lambda history: history.version(latest.version))
+            if self.latest is latest:
+                self.latest = complete
 
     def commit_in_background(
         self,

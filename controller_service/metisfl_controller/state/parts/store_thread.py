@@ -24,9 +24,9 @@ class StoreThread:
         self._background_call: Future[None] | None = None
         """The outcome of the last `run_in_background`."""
 
-    async def run[T](self, call: Callable[[Store], T]) -> T:
+    async def run[T](self, call: Callable[[Store], T], *, then: Callable[[Store], None] | None = None) -> T:
         """Run a blocking function after all earlier ones, and when enough files can be opened. Raises StateError if the
-        disk fails."""
+        disk fails. `then` runs in the background directly afterwards, before any other call."""
         background_call = self._background_call
 
         def run() -> T:
@@ -34,8 +34,11 @@ class StoreThread:
                 background_call.result()  # Nothing may be recorded about a version that could not be stored.
             return self._call(call)
 
+        running = asyncio.get_running_loop().run_in_executor(self._thread, run)
+        if then is not None:
+            self.run_in_background(then)
         with disk_errors(self.directory, DiskFailedError):
-            return await asyncio.get_running_loop().run_in_executor(self._thread, run)
+            return await running
 
     async def read[T](self, query: Callable[[HistoryReader], T]) -> T:
         """Run a query of the history, as `run` does."""
