@@ -60,6 +60,7 @@ def test_a_trainer_of_transformers(tmp_path):
     samples.assert_like_a_plain_loop(model.state_dict(), samples.network())
 
 
+@pytest.mark.filterwarnings("ignore:::lightning")
 @pytest.mark.parametrize("precision", ["32-true", "bf16-true"])
 def test_a_trainer_of_lightning(tmp_path, precision):
     lightning = pytest.importorskip("lightning")

@@ -14,7 +14,7 @@ import torch
 from torch import nn
 from torch.nn.parallel import DistributedDataParallel
 
-from metisfl_learner.adapters.torch.widening import required_autocast, widen
+from metisfl_learner.adapters.torch.widening import required_autocast, widen, widened_batch
 
 
 def widen_for_own_loops(model: nn.Module, types: Collection[torch.dtype]) -> torch.dtype:
@@ -30,8 +30,8 @@ def widen_for_own_loops(model: nn.Module, types: Collection[torch.dtype]) -> tor
             _compute_in(layer, dtype)
 
     for optimizer in _instances(torch.optim.Optimizer):
-        if not converted.isdisjoint(getattr(optimizer, "state", ())):
-            optimizer.load_state_dict(optimizer.state_dict())  # This gives the moments their parameters' type.
+        for parameter in converted.intersection(getattr(optimizer, "state", ())):
+            optimizer.state[parameter].update(widened_batch(optimizer.state[parameter]))
     for wrapper in _instances(DistributedDataParallel):
         if not converted.isdisjoint(wrapper.parameters()):
             _renew_buckets(wrapper)
@@ -45,17 +45,17 @@ def _compute_in(layer: nn.Module, dtype: torch.dtype) -> None:
     method follows its layer into a deep copy, and is pickled by its name, so a saved model does not need this package.
     """
     earlier = layer.forward
-    function = getattr(earlier, "__func__", None)  # None if a library has replaced the method by another callable.
+    # A library may have replaced the method by a callable that takes no `self`.
+    function = getattr(earlier, "__func__", lambda _, /, *inputs, **options: earlier(*inputs, **options))
 
     @wraps(type(layer).forward)
     def forward(self: nn.Module, /, *inputs: Any, **options: Any) -> Any:
-        call = earlier if function is None else MethodType(function, self)
         parameter = next(self.parameters(), None)
         device_type = "cuda" if parameter is None else parameter.device.type  # DataParallel's replicas have none.
         if torch.is_autocast_enabled(device_type):
-            return call(*inputs, **options)
+            return function(self, *inputs, **options)
         with torch.autocast(device_type, dtype):
-            return call(*inputs, **options)
+            return function(self, *inputs, **options)
 
     def _replicate_for_data_parallel(self: nn.Module) -> nn.Module:
         """Return a shallow copy whose `forward` uses the copy's parameters."""

@@ -13,7 +13,7 @@ from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.batches import mapped
 from metisfl_learner.adapters.torch.tensors.quantized import is_packed
-from metisfl_learner.adapters.torch.tensors.shards import is_sharded
+from metisfl_learner.adapters.torch.tensors.shards import is_sharded, shards_to_float32
 
 SIXTEEN_BITS = frozenset({torch.bfloat16, torch.float16})
 
@@ -52,8 +52,7 @@ def widen(model: nn.Module, types: Collection[torch.dtype]) -> None:
     for tensor in filterfalse(is_sharded, tensors):
         _to_float32(tensor)
     if sharded := set(filter(is_sharded, tensors)):
-        # FSDP2 has buffers of its own for the shards, and renews them in this method.
-        model._apply(lambda tensor: tensor.float() if tensor in sharded else tensor)  # type: ignore[no-untyped-call]
+        shards_to_float32(model, sharded)
 
 
 def required_autocast(model: nn.Module) -> torch.dtype | None:

@@ -1,6 +1,7 @@
 """Handles tensors that are sharded among the ranks of a script, as by FSDP2. Only one tensor is gathered at a time."""
 
 import sys
+from collections.abc import Set
 from typing import Any
 
 import torch
@@ -48,12 +49,29 @@ def has_stale_shard(model: nn.Module) -> bool:
     That happens after it has padded the uneven shard of a tied parameter twice. The copy then gets neither the
     optimiser's steps nor the global model.
     """
-    states = [module._get_fsdp_state() for module in _sharded_modules(model)]
-    groups = [group for state in states for group in getattr(state, "_fsdp_param_groups", None) or _only_group(state)]
-    parameters = [parameter for group in groups for parameter in group.fsdp_params]
+    parameters = [parameter for group in _groups(model) for parameter in group.fsdp_params]
     # Pair each shard with the memory that FSDP2 really uses for it.
     pairs = [(local(parameter.sharded_param), parameter._sharded_param_data) for parameter in parameters]
     return any(shard.numel() and shard.data_ptr() != used.data_ptr() for shard, used in pairs)
+
+
+def shards_to_float32(model: nn.Module, tensors: Set[Tensor]) -> None:
+    """Convert these sharded tensors of a model in place."""
+    model._apply(lambda tensor: tensor.float() if tensor in tensors else tensor)  # type: ignore[no-untyped-call]
+    # FSDP2 keeps the types of its first forward pass, and the buffers that it has gathered them in.
+    for group in _groups(model):
+        gathered = [parameter for parameter in group.fsdp_params if parameter.all_gather_outputs]
+        for parameter in gathered:
+            parameter.all_gather_outputs = []
+            del parameter._unsharded_param
+        if gathered:
+            group.lazy_init()
+
+
+def _groups(model: nn.Module) -> list[Any]:
+    """Return the groups of parameters that FSDP2 gathers together."""
+    states = [module._get_fsdp_state() for module in _sharded_modules(model)]
+    return [group for state in states for group in getattr(state, "_fsdp_param_groups", None) or _only_group(state)]
 
 
 def _only_group(state: Any) -> list[Any]:
