@@ -7,7 +7,9 @@ moved, deleted or replaced on its own. Small files are copied, because a writabl
 import os
 import shutil
 import stat
+import sys
 from pathlib import Path
+from typing import BinaryIO
 
 from metisfl.host.durability import sync
 from metisfl.host.files import replacing, unfinished_path
@@ -47,6 +49,22 @@ def link_if_large(source: Path, target: Path) -> bool:
     finally:
         unfinished.unlink(missing_ok=True)  # A rename does nothing if both names already are the same file.
     sync(target.parent)
+    return True
+
+
+def clone(original: BinaryIO, copy: BinaryIO) -> bool:
+    """Let `copy` share the blocks of `original` until either is written, and return whether the file system can.
+
+    XFS and Btrfs can on Linux, and ext4 cannot.
+    """
+    if sys.platform != "linux":
+        return False
+    import fcntl
+
+    try:
+        fcntl.ioctl(copy, fcntl.FICLONE, original.fileno())
+    except OSError:
+        return False
     return True
 
 

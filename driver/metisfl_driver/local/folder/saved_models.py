@@ -1,8 +1,8 @@
 """Saves a run's result from files that its folder already has, so that large models are not there twice.
 
 A result is a link to its stored version only if the user cannot overwrite it in place, which would destroy that
-version. Root can, and so gets a copy. The controller never changes a version's file, so a continued run leaves the
-result alone.
+version. Root can, and so gets a copy, which shares the version's blocks if the file system allows that. The controller
+never changes a version's file, so a continued run leaves the result alone.
 """
 
 import hashlib
@@ -13,7 +13,7 @@ from pathlib import Path
 from metisfl.api import ModelDocument
 from metisfl.archive.manifest import model_file
 from metisfl.host import links
-from metisfl.host.downloads import DownloadError, save
+from metisfl.host.files import replacing
 from metisfl.host.progress import Progress, ReportingReader, unreported
 from metisfl.wire.model_choice import ModelId
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -44,23 +44,26 @@ def save_from_folder(
     source = folder.versions / model_file(model.version, model.name)
 
     # The controller reports what is wrong with a file that is missing or damaged.
-    with suppress(FileNotFoundError, DownloadError):
+    with suppress(FileNotFoundError):
         # The stored file is smaller if it lacks frozen or tied tensors.
         if source.stat().st_size == published.bytes >= links.LINKED_BYTES:
-            _link_or_copy(source, target, published.sha256, progress)
-            return True
+            return _link_or_copy(source, target, published.sha256, progress)
     return False
 
 
-def _link_or_copy(source: Path, target: Path, sha256: str, progress: Progress) -> None:
-    """Check a stored version, and save it as `target`. Raises DownloadError if it is damaged, and OSError."""
+def _link_or_copy(source: Path, target: Path, sha256: str, progress: Progress) -> bool:
+    """Save a stored version as `target`. Returns False if it is damaged. Raises OSError."""
     with source.open("rb") as file:
-        pieces = ReportingReader(file, f"saving {target.name}", progress)
-        if links.protect(source):
-            digest = hashlib.sha256()
-            for piece in pieces:
-                digest.update(piece)
-            if digest.hexdigest() == sha256 and links.link_if_large(source, target):
-                return
-            file.seek(0)
-        save(pieces, target, sha256)
+        digest = hashlib.sha256()
+        for piece in ReportingReader(file, f"checking {target.name}", progress):
+            digest.update(piece)
+        if digest.hexdigest() != sha256:
+            return False
+        if links.protect(source) and links.link_if_large(source, target):
+            return True
+
+        file.seek(0)
+        with replacing(target) as copy:
+            if not links.clone(file, copy):
+                copy.writelines(ReportingReader(file, f"saving {target.name}", progress))
+    return True
