@@ -14,7 +14,7 @@ import torch
 from torch import nn
 from torch.nn.parallel import DistributedDataParallel
 
-from metisfl_learner.adapters.torch.widening import required_autocast, widen, widened_batch
+from metisfl_learner.adapters.torch.widening import required_autocast, widen
 
 
 def widen_for_own_loops(model: nn.Module, types: Collection[torch.dtype]) -> torch.dtype:
@@ -31,7 +31,8 @@ def widen_for_own_loops(model: nn.Module, types: Collection[torch.dtype]) -> tor
 
     for optimizer in _instances(torch.optim.Optimizer):
         for parameter in converted.intersection(getattr(optimizer, "state", ())):
-            optimizer.state[parameter].update(widened_batch(optimizer.state[parameter]))
+            state = optimizer.state[parameter]
+            state |= {name: value.float() for name, value in state.items() if getattr(value, "dtype", None) in types}
     for wrapper in _instances(DistributedDataParallel):
         if not converted.isdisjoint(wrapper.parameters()):
             _renew_buckets(wrapper)
