@@ -22,11 +22,13 @@ def widen_for_own_loops(model: nn.Module, types: Collection[torch.dtype]) -> tor
 
     Optimisers and DistributedDataParallel wrappers that already have the parameters keep working.
     """
-    converted = {parameter for parameter in model.parameters() if parameter.requires_grad and parameter.dtype in types}
+    narrow = {parameter for parameter in model.parameters() if parameter.dtype in types}
     widen(model, types)
+    converted = {parameter for parameter in narrow if parameter.dtype not in types}
     dtype = required_autocast(model) or min(types, key=str)
     for layer in model.modules():
-        if type(layer).forward is not nn.Module.forward and not converted.isdisjoint(layer.parameters()):
+        # A frozen layer needs autocast too, because the loop may give it the float32 output of a converted one.
+        if type(layer).forward is not nn.Module.forward and not narrow.isdisjoint(layer.parameters()):
             _compute_in(layer, dtype)
 
     for optimizer in _instances(torch.optim.Optimizer):
@@ -60,7 +62,7 @@ def _compute_in(layer: nn.Module, dtype: torch.dtype) -> None:
 
     def _replicate_for_data_parallel(self: nn.Module) -> nn.Module:
         """Return a shallow copy whose `forward` uses the copy's parameters."""
-        replica: nn.Module = type(self)._replicate_for_data_parallel(self)  # type: ignore[no-untyped-call]
+        replica: nn.Module = type(self)._replicate_for_data_parallel(self)
         replica.forward = MethodType(forward, replica)
         return replica
 

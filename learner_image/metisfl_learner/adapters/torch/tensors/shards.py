@@ -57,7 +57,7 @@ def has_stale_shard(model: nn.Module) -> bool:
 
 def shards_to_float32(model: nn.Module, tensors: Set[Tensor]) -> None:
     """Convert these sharded tensors of a model in place."""
-    model._apply(lambda tensor: tensor.float() if tensor in tensors else tensor)  # type: ignore[no-untyped-call]
+    model._apply(lambda tensor: tensor.float() if tensor in tensors else tensor)
     # FSDP2 keeps the types of its first forward pass, and the buffers that it has gathered them in.
     for group in _groups(model):
         gathered = [parameter for parameter in group.fsdp_params if parameter.all_gather_outputs]
