@@ -8,6 +8,7 @@ effect, so tests of how processes start need a new interpreter, and so does one 
 Unlike in a user's run, learners with a test's code come from the fork server, so that they import their framework once.
 """
 
+import atexit
 import gc
 import importlib
 import os
@@ -34,6 +35,9 @@ from tests.support.processes import Process
 from tests.support.waiting import HANG_SECONDS, eventually
 
 _PYTHON_M = [sys.executable, "-P", "-m"]
+
+_WITH_EXIT_FUNCTIONS = ("metisfl.launcher.fork_server", "metisfl_simulation.workers", "metisfl_driver.prediction.child")
+"""The programs that end in `launcher.child.end`, which leaves threads and exit functions to Python."""
 
 
 def start(
@@ -227,6 +231,9 @@ def _run_module(argv: Sequence[str], environment: Mapping[str, str]) -> NoReturn
     except Exception:  # noqa: BLE001 - as the interpreter would
         traceback.print_exc()
     finally:
+        if argv[3] in _WITH_EXIT_FUNCTIONS:
+            threading._shutdown()  # type: ignore[attr-defined]
+            atexit._run_exitfuncs()
         sys.stdout.flush()
         sys.stderr.flush()
         os._exit(status)

@@ -1,13 +1,11 @@
 """What a process needs that a `Launcher` has started."""
 
-import atexit
 import gc
 import io
 import os
 import signal
 import socket
 import sys
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from multiprocessing.connection import Connection
@@ -68,20 +66,25 @@ def wait_for_turn() -> None:
 
 
 def end(status: int = 0) -> NoReturn:
-    """Wait for threads, run the exit functions, and exit.
+    """Exit normally, which waits for threads and runs the exit functions.
 
-    Freeing a framework's objects takes up to a second. That is only done if a file is open, which may be incomplete
+    Freeing a framework's objects afterwards takes seconds. That is only done if a file is open, which may be incomplete
     until its object is freed.
     """
+
+    def skip_freeing(*_: object) -> None:
+        if sys.is_finalizing() and not may_have_open_file():
+            for stream in (sys.stdout, sys.stderr):
+                with suppress(OSError, ValueError):
+                    stream.flush()
+            os._exit(status)
+
     if may_have_open_file():
         _flush_files()
-        sys.exit(status)
-    threading._shutdown()  # type: ignore[attr-defined]
-    atexit._run_exitfuncs()
-    for stream in (sys.stdout, sys.stderr):
-        with suppress(OSError, ValueError):
-            stream.flush()
-    os._exit(status)
+    else:
+        # The interpreter begins to free objects with a collection. If it did not, the exit would only take longer.
+        gc.callbacks.append(skip_freeing)
+    sys.exit(status)
 
 
 def _flush_files() -> None:

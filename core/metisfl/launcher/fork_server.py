@@ -20,7 +20,6 @@ import select
 import signal
 import socket
 import sys
-import weakref
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib.machinery import PathFinder
@@ -94,10 +93,6 @@ def _preload(modules: Sequence[str], user_folders: Sequence[str]) -> None:
     if "torch" in sys.modules:
         # The first optimiser would import it, which takes as long as importing PyTorch.
         importlib.import_module("torch._dynamo")
-        # At its exit, each fork would unregister thousands of operators, and so copy the memory that has them.
-        for finalizer in list(weakref.finalize._registry):  # type: ignore[attr-defined]
-            if type(finalizer.peek()[0]).__module__ == "torch.library":
-                finalizer.atexit = False
     sys.meta_path.remove(guard)
     # Collections in the forks ignore these objects, so most of their memory stays shared.
     gc.freeze()

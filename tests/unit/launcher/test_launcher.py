@@ -91,6 +91,20 @@ def test_a_fork_without_open_files_waits_for_threads_and_calls_exit_functions(la
     assert printed().splitlines() == ["thread", "exit function"]
 
 
+@pytest.mark.parametrize("has_open_file", [False, True])
+def test_a_fork_frees_its_objects_only_if_a_file_is_open_after_its_exit_functions(launcher, environment, has_open_file):
+    launcher.preload(["json"], environment, [])
+    Path("kept.py").write_text(
+        "import atexit, os\n"
+        "class Large:\n"
+        "    def __del__(self, write=os.write): write(1, b'freed')\n"
+        "large = Large()\n"
+        f"if {has_open_file}: atexit.register(lambda: setattr(large, 'file', open('late.txt', 'w')))\n"
+    )
+    assert start(launcher, environment, "import kept\nraise SystemExit(3)").wait(HANG_SECONDS) == 3
+    assert Path("job.log").read_text() == ("freed" if has_open_file else "")
+
+
 @pytest.mark.parametrize(("library", "draw"), [("numpy.random", "random()"), ("torch", "rand(2).tolist()")])
 def test_each_fork_has_its_own_random_numbers(launcher, environment, library, draw):
     launcher.preload([library], environment, [])
