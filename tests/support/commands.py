@@ -151,8 +151,9 @@ class _ForkingPopen(subprocess.Popen):
 def _is_replaced(module: str, environment: Mapping[str, str]) -> bool:
     """Whether PYTHONPATH has a stand-in for the module's package. A fork would run the package that it has imported."""
     package = module.partition(".")[0]
-    folders = filter(None, environment.get("PYTHONPATH", "").split(os.pathsep))
-    return package.startswith("metisfl") and any(Path(folder, package, "__main__.py").exists() for folder in folders)
+    folders = {Path(folder, package) for folder in environment.get("PYTHONPATH", "").split(os.pathsep) if folder}
+    others = folders - set(map(Path, getattr(sys.modules.get(package), "__path__", ())))
+    return package.startswith("metisfl") and any((folder / "__main__.py").exists() for folder in others)
 
 
 def _await_other_threads() -> bool:

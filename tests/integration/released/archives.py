@@ -14,19 +14,25 @@ the archives protect nothing.
 | `analyses/complete` | since 0.3.0 | the same after its end, with an archive and the CSV files of its results |
 | `offers` | since 0.3.0 | a coordinator, an inbox, and a site that was killed with a study in each of `STATES` |
 | `interface.json` | since 0.3.0 | commands, Python names, REST paths and fields, as `interface` describes them |
-| `script` | 0.4.0 to 0.7.0, 0.10.0 | a run of `kept_script`, interrupted in round 3 |
-| `projects/NAME` | 0.5.0 to 0.7.0, 0.10.0 | a project of `metisfl new`, its data, its run `trained`, and predictions |
-| `asynchronous` | 0.5.0 to 0.7.0, 0.10.0 | a run with the defaults of protocol Asynchronous, stopped half-way |
+| `script` | 0.4.0 to 0.7.0, since 0.10.0 | a run of `kept_script`, interrupted in round 3 |
+| `projects/NAME` | 0.5.0 to 0.7.0, since 0.10.0 | a project of `metisfl new`, its run `trained`, and predictions |
+| `asynchronous` | 0.5.0 to 0.7.0, since 0.10.0 | a run with the defaults of protocol Asynchronous, stopped half-way |
 | `examples` | 0.5.0 | a complete run whose learner has recorded the fingerprints of its examples |
 | `departed` | 0.6.0 | a run that was stopped half-way, after its external site had left |
 | `masked` | 0.8.0 | a run with masked metrics and a kept settings file, stopped half-way |
-| `clusters` | 0.9.0, 0.10.0 | the example of that name, with a run and its archive, which have named models |
+| `clusters` | since 0.9.0 | the example of that name, with a run and its archive, which have named models |
 | `votes` | 0.9.0 | a run of four sites that have chosen version 3 by their votes |
-| `gradient-steps` | 0.10.0 | a run stopped between two gradient steps, its archive, and the model of a whole run |
-| `sweeps/finished`, `sweeps/interrupted` | 0.10.0 | a sweep of `STRIDES`, and the same stopped in its second run |
+| `gradient-steps` | since 0.10.0 | a run stopped between two gradient steps, its archive, and a whole run's model |
+| `sweeps/finished`, `sweeps/interrupted` | since 0.10.0 | a sweep of `STRIDES`, and one stopped in its second run |
+| `default-masks` | since 0.11.0 | a run that has got masks by default, and its three sites, killed in round 3 |
+| `fault` | since 0.11.0 | a run that has failed with the fault ModelDiverged, and its archive |
+| `behaviour.json` | since 0.11.0 | what `behaviour` has observed |
 """
 
+import json
+import tarfile
 from pathlib import Path
+from typing import Any
 
 from tests.integration.released.release import since
 
@@ -44,6 +50,9 @@ ARCHIVES = {
 
 RUN = ("run", "federation.yaml", "--output", "run", "--no-progress")
 """The command that has started a stored run."""
+
+JOINS = [("join", "run/bundles/site.yaml", "--state-dir", f"site-{number}") for number in range(3)]
+"""The commands of the sites in `default-masks`."""
 
 STORED_ROUNDS, ROUNDS = 2, 4
 
@@ -65,3 +74,9 @@ SWEEP = (
     *("--vary", f"learner.parameters.stride={','.join(map(str, STRIDES))}"),
 )
 """The command that has started the stored sweeps."""
+
+
+def stored_json(version: str, name: str) -> Any:
+    """Return the content of one file in a release's archive."""
+    with tarfile.open(ARCHIVES[version]) as archive:
+        return json.load(archive.extractfile(f"./{name}"))

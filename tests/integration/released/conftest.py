@@ -6,10 +6,12 @@ METISFL_REQUIRE_HISTORY  1: a clone without their commits is a failure; without 
 import os
 import shutil
 from collections.abc import Callable
+from multiprocessing.forkserver import ForkServer
 
 import pytest
 
 from metisfl.host.caches import user_cache
+from metisfl.wire.releases import OLDEST_PEER
 from tests.integration.controller.conftest import served, settings_of, transfer_processes  # noqa: F401 - fixtures
 from tests.integration.released.release import COMMITS, HistoryMissingError, Release, release_in
 from tests.support.sharing import Shared
@@ -20,6 +22,8 @@ def release_of() -> Callable[[str], Release]:
     """Returns the code of a version, such as `release_of("0.4.0")`. It stays in the user's cache folder, so that its
     bytecode and its kernels are compiled once for all workers, sessions and checkouts."""
     cache = Shared(user_cache("test-releases", os.environ))
+    servers = {OLDEST_PEER: ForkServer()}
+    servers[OLDEST_PEER].set_forkserver_preload(["tests.integration.released.preloaded"])
 
     def unpack(version: str) -> str:
         folder = cache.folder / version
@@ -31,4 +35,7 @@ def release_of() -> Callable[[str], Release]:
                 pytest.fail(str(error), pytrace=False)
             pytest.skip(str(error))
 
-    return lambda version: Release(cache.folder / cache.once(COMMITS[version], lambda: unpack(version)))
+    def release(version: str) -> Release:
+        return Release(cache.folder / cache.once(COMMITS[version], lambda: unpack(version)), servers.get(version))
+
+    return release

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from step_learner import STEP, StepLearner
 
-from metisfl_learner import TrainingResult
+from metisfl_learner import Evaluation, TrainingResult
 
 
 class AsynchronousLearner(StepLearner):
@@ -28,3 +28,10 @@ class SweptLearner(StepLearner):
             Path("stalled").touch()
             time.sleep(600)
         return TrainingResult({"w": weights["w"] + int(stride) * STEP}, examples=10)
+
+
+class DivergingLearner(StepLearner):
+    """Its loss grows tenfold in each round."""
+
+    def evaluate(self, weights):
+        return Evaluation(10, {"loss": 10 ** float(weights["w"][0] / (2 * STEP[0]))})

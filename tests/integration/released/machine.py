@@ -6,7 +6,7 @@ import re
 import shutil
 import signal
 from collections.abc import Iterator
-from contextlib import chdir, contextmanager
+from contextlib import AbstractContextManager, chdir, contextmanager, nullcontext
 from pathlib import Path
 from subprocess import CompletedProcess
 from tempfile import NamedTemporaryFile
@@ -15,8 +15,8 @@ import yaml
 from click.testing import CliRunner
 
 from metisfl_cli.main import main as command_line
+from tests.integration.released.release import Release
 from tests.support import commands
-from tests.support.no_masks import declining_masks
 from tests.support.waiting import HANG_SECONDS, eventually
 
 SITE = "north"
@@ -26,14 +26,14 @@ _RUN_OPTIONS = ("--listen", "127.0.0.1:0", "--startup-timeout", "3600")
 class Machine:
     """Runs commands in `folder`, which is also their home directory."""
 
-    def __init__(self, folder: Path, environment: dict[str, str] | None = None) -> None:
-        """`environment`: that of a release, or None for today's code."""
+    def __init__(self, folder: Path, release: Release | None = None) -> None:
+        """Without a `release`, the commands are today's."""
+        environment = release.environment if release else dict(os.environ)
         # Compiled kernels stay where they are, because compiling takes longer than a test.
         cache = {"XDG_CACHE_HOME": os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")}
-        self.folder, self.environment = folder, at_home(folder, environment or dict(os.environ)) | cache
-        # A variable, because release 0.10.0 would refuse the option.
+        self.folder, self.environment = folder, at_home(folder, environment) | cache
         self.environment["METISFL_ALLOW_PLAIN_UPDATES"] = "true"
-        self._is_today = environment is None
+        self._release = release
 
     def metisfl(self, *arguments: str) -> str:
         """What a command prints that must succeed."""
@@ -45,14 +45,17 @@ class Machine:
         """What a Python script in the folder prints, which must succeed."""
         search_path = os.pathsep.join(filter(None, [str(self.folder), self.environment.get("PYTHONPATH")]))
         environment = self._variables | {"PYTHONPATH": search_path}
-        done = commands.run(
-            arguments, self.folder, environment=environment, forked=self._is_today, module=Path(name).stem
-        )
+        with self._forking() as forked:
+            done = commands.run(arguments, self.folder, environment=environment, forked=forked, module=Path(name).stem)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
     def run(self, *arguments: str) -> CompletedProcess[str]:
-        return commands.run(arguments, self.folder, environment=self._variables, forked=self._is_today)
+        with self._forking() as forked:
+            return commands.run(arguments, self.folder, environment=self._variables, forked=forked)
+
+    def _forking(self) -> AbstractContextManager[bool]:
+        return self._release.forking() if self._release else nullcontext(True)
 
     @property
     def _variables(self) -> dict[str, str | None]:
@@ -61,7 +64,7 @@ class Machine:
 
     def at_once(self, *arguments: str) -> str:
         """`metisfl` for a command that ends at once. Today's code runs in this process, which saves its imports."""
-        if not self._is_today:
+        if self._release:
             return self.metisfl(*arguments)
         with chdir(self.folder):
             result = CliRunner().invoke(command_line, arguments, env=self._variables, catch_exceptions=False)
@@ -73,9 +76,8 @@ class Machine:
         """A command that gets the signal `end` when the block is left."""
         environment = self._variables | variables
         with NamedTemporaryFile() as log:
-            process = commands.start(
-                arguments, self.folder, Path(log.name), environment=environment, forked=self._is_today
-            )
+            with self._forking() as forked:
+                process = commands.start(arguments, self.folder, Path(log.name), environment=environment, forked=forked)
             try:
                 yield process
             finally:
@@ -87,16 +89,8 @@ class Machine:
                     print(log.read().decode())
 
     @contextmanager
-    def coordinating(
-        self, file: str, output: str, site: str, *options: str, default_masks: bool = False
-    ) -> Iterator[commands.Command]:
-        """`metisfl run` on a free port. The block begins when the bundle of `site` names that port.
-
-        Unless `default_masks`, a new run of today's code declines them, so that it runs as with release 0.10.0.
-        """
-        if self._is_today and not default_masks and "--resume" not in options:
-            document = yaml.safe_load((self.folder / file).read_text())
-            (self.folder / file).write_text(yaml.safe_dump(document | {"spec": declining_masks(document["spec"])}))
+    def coordinating(self, file: str, output: str, site: str, *options: str) -> Iterator[commands.Command]:
+        """`metisfl run` on a free port. The block begins when the bundle of `site` names that port."""
         bundle = self.folder / output / "bundles" / f"{site}.yaml"
         bundle.unlink(missing_ok=True)
         with self.running("run", file, "--output", output, "--no-progress", *_RUN_OPTIONS, *options) as run:

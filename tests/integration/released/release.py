@@ -6,9 +6,13 @@ import subprocess
 import sys
 import tarfile
 import tomllib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
+from multiprocessing.forkserver import ForkServer
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from tests.support.waiting import HANG_SECONDS
 
@@ -24,6 +28,7 @@ COMMITS = {
     "0.8.0": "c74cf9419ee86933e1ae94e23af75841b60a75aa",
     "0.9.0": "42575f30bc613e151a2294afaa921e97eb4dde09",
     "0.10.0": "0bb5ba5a3dff25b063ec343a73a56a25992a606b",
+    "0.11.0": "890b74aa3b4094cce1e3ce09bc827d9774fab271",
 }
 """The commit of each version. 0.2.0.dev was released between 0.1.0 and 0.2.0, and still calls itself 0.1.0."""
 
@@ -62,10 +67,28 @@ class Release:
     """A release's packages in a folder; they win over the installed ones."""
 
     folder: Path
+    server: ForkServer | None = None
+    """Forks the release's commands, which saves their imports. Without it, each one is a new interpreter."""
+
+    @property
+    def search_path(self) -> list[str]:
+        return [str(self.folder / package) for package in _PACKAGES]
 
     @property
     def environment(self) -> dict[str, str]:
-        return os.environ | {"PYTHONPATH": os.pathsep.join(str(self.folder / package) for package in _PACKAGES)}
+        return os.environ | {"PYTHONPATH": os.pathsep.join(self.search_path)}
+
+    @contextmanager
+    def forking(self) -> Iterator[bool]:
+        """Let `tests.support.commands` fork from the release's server. Yields whether there is one."""
+        if self.server is None:
+            yield False
+            return
+        with (
+            patch("multiprocessing.forkserver.connect_to_new_process", self.server.connect_to_new_process),
+            patch.object(sys, "path", [*self.search_path, *sys.path]),
+        ):
+            yield True
 
     def run(self, code: str, *arguments: str) -> str:
         """What a program prints that is written against this release."""

@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from tests.integration.released.archives import stored_json
 from tests.integration.released.behaviour.differences import differences_between
 from tests.integration.released.behaviour.observing import example_policies, observe
 from tests.integration.released.intended_changes import assert_intended
@@ -12,8 +13,8 @@ from tests.integration.released.release import LAST
 
 @pytest.mark.timeout(1800)
 def test_only_the_intended_changes_differ_from_the_last_release(release_of, tmp_path):
-    release, policies = release_of(LAST), example_policies(LAST)
-    before = observe(tmp_path / "before", release.environment, policies)
+    release_of(LAST)  # This skips the test without the history, which has the policies.
+    before, policies = stored_json(LAST, "behaviour.json"), example_policies(LAST)
     now = observe(tmp_path / "now", os.environ, policies)
     assert len(policies) > 3
     assert before["metisfl run federation.yaml --output trained --json"]["json"]["complete"]

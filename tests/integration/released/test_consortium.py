@@ -1,23 +1,22 @@
 """The services of sites and coordinators work with those of the oldest peer, also while they upgrade."""
 
 import json
-import os
 import shutil
-from contextlib import closing
+from contextlib import closing, nullcontext
 
 import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
 from metisfl.wire.releases import OLDEST_PEER
-from tests.integration.released.release import METISFL, output_of
+from tests.support import commands
 from tests.support.standing_coordinator import NEEDS_LINUX, ServedConsortium
 from tests.support.waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.skipif(**NEEDS_LINUX)
 
-WIDE_MASKS = {"privacy": {"secureAggregation": {"type": "Masks", "clippingRange": "16"}}}
-"""The third site's first update is 12, which release 0.10.0 cannot mask without this range."""
+MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
+"""The third site's first update is 12, so the masks must widen their range."""
 
 LEARNER = '''
 import os
@@ -52,24 +51,26 @@ class MixedConsortium(ServedConsortium):
     """The parties in `earlier` run a release's code, until `upgrade` is called for them."""
 
     def __init__(self, root, sites, release, earlier):
-        self.search_path, self.earlier = release.environment["PYTHONPATH"], set(earlier)
+        self.release, self.earlier = release, set(earlier)
         super().__init__(root, sites)
-        self.prefix = {party: ["env", f"PYTHONPATH={self.search_path}"] for party in earlier}
         (self.project / "learner.py").write_text(LEARNER)
         self.hold_round(None)
+
+    def environment(self, name):
+        of_release = {"PYTHONPATH": self.release.environment["PYTHONPATH"]} if name in self.earlier else {}
+        return super().environment(name) | of_release
 
     def metisfl(self, *arguments, user="coordinator", status=0):
         if user not in self.earlier:
             return super().metisfl(*arguments, user=user, status=status)
-        arguments = [word for word in arguments if word != "--no-confine"]  # It is the default of release 0.10.0.
-        environment = os.environ | self.environment(user) | {"PYTHONPATH": self.search_path}
-        return output_of([*METISFL, *map(str, arguments)], self.project, environment)
+        with self.release.forking():
+            done = commands.run(arguments, self.project, environment=self.environment(user))
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stdout
 
-    def federation(self, study, **spec):
-        document = super().federation(study, **spec)
-        if "coordinator" in self.earlier and "privacy" not in spec:
-            del document["spec"]["privacy"]  # Release 0.10.0 does not know type None.
-        return document
+    def start(self, log, *arguments, user="coordinator", prefix=()):
+        with self.release.forking() if user in self.earlier else nullcontext():
+            return super().start(log, *arguments, user=user, prefix=prefix)
 
     def hold_round(self, number):
         self.hold.with_suffix(".new").write_text(str(number))
@@ -92,7 +93,6 @@ class MixedConsortium(ServedConsortium):
         service.terminate()
         assert service.wait(HANG_SECONDS) == 0, self.logs()
         self.earlier.remove(party)
-        del self.prefix[party]
         if party == "coordinator":
             self.serve_coordinator()
         else:
@@ -122,9 +122,7 @@ def test_both_releases_read_each_other_s_descriptions_and_offers(earlier, releas
         shutil.copy(next(tmp_path.glob("*/north.description.yaml")), group.folder.sites)
         group.serve_all()
         group.start_approved("one")
-        reasons = [warning["reason"] for warning in group.check_result("one", 3)["warnings"]]
-        # A site of 0.10.0 says that it does not follow training.seed, which every new run has.
-        assert reasons == (["SeedNotApplied"] if earlier == "north" else [])
+        assert group.check_result("one", 3)["warnings"] == []
         assert "north: no conflict found" in group.metisfl("check", "one.yaml", "--sites", group.folder.sites)
 
 
@@ -135,7 +133,7 @@ def test_one_party_after_another_upgrades_in_the_middle_of_a_masked_study(releas
     with closing(MixedConsortium(tmp_path, sites, release_of(OLDEST_PEER), upgrades.values())) as group:
         group.hold_round(2)
         group.serve_all()
-        group.start_approved("one", **WIDE_MASKS, termination={"maxRounds": 5})
+        group.start_approved("one", **MASKS, termination={"maxRounds": 5})
         for number, party in upgrades.items():
             group.until_all_train("one", number)
             group.upgrade(party)
@@ -146,5 +144,5 @@ def test_one_party_after_another_upgrades_in_the_middle_of_a_masked_study(releas
             # A round that the earlier release has committed is not trained again.
             assert group.trained_rounds(site, "one").count(1) == 1
 
-        group.start_approved("two", **WIDE_MASKS)
+        group.start_approved("two", **MASKS)
         group.check_result("two", 3)

@@ -14,12 +14,13 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from safetensors.numpy import load_file
 
 from metisfl.wire.releases import OLDEST_PEER
+from tests.integration.released.archives import stored_json
 from tests.integration.released.machine import Machine, copy_code
 from tests.integration.released.release import ROOT, Release
 from tests.integration.released.step_learner import STEP
 from tests.integration.released.trial import JOIN, MASKS, check_results, check_trees, write_trial
-from tests.integration.released.trial_in_process import run_trial
-from tests.support.waiting import HANG_SECONDS, all_succeed, eventually
+from tests.support.no_masks import NO_MASKS, declining_masks
+from tests.support.waiting import all_succeed
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 ROUNDS = 3
@@ -45,12 +46,12 @@ def oldest(release_of) -> Release:
 @pytest.fixture(params=["earlier site", "earlier controller"])
 def machines(request, oldest, tmp_path) -> tuple[Machine, Machine]:
     """The coordinator's machine, and a site's. One of them has the oldest release, and the other today's code."""
-    today, earlier = Machine(tmp_path), Machine(tmp_path, oldest.environment)
+    today, earlier = Machine(tmp_path), Machine(tmp_path, oldest)
     return (today, earlier) if request.param == "earlier site" else (earlier, today)
 
 
-def write_federation(folder: Path, spec: dict[str, Any]) -> None:
-    """By default, the study has a learner beside the controller, and one at a site."""
+def write_federation(folder: Path, spec: dict[str, Any], *, default_masks: bool = False) -> None:
+    """By default, the study has a learner beside the controller, one at a site, and no masks."""
     document = yaml.safe_load(EXAMPLE.read_text())
     document["spec"]["learner"]["parameters"] = {}
     document["spec"] |= {
@@ -59,6 +60,8 @@ def write_federation(folder: Path, spec: dict[str, Any]) -> None:
         "termination": {"maxRounds": ROUNDS},
     }
     document["spec"] |= spec
+    if not default_masks:
+        document["spec"] = declining_masks(document["spec"])
     (folder / "federation.yaml").write_text(yaml.safe_dump(document))
 
 
@@ -117,14 +120,12 @@ def test_both_releases_add_up_masked_statistics_and_updates(machines, tmp_path: 
 
 
 def test_earlier_sites_take_part_in_a_study_that_is_masked_by_default(oldest: Release, tmp_path: Path) -> None:
-    coordinator, site = Machine(tmp_path), Machine(tmp_path, oldest.environment)
+    coordinator, site = Machine(tmp_path), Machine(tmp_path, oldest)
     copy_code(tmp_path)
     groups = [{"name": "site", "external": True, "maxLearners": 3}]
-    write_federation(tmp_path, STEPS | {"learnerGroups": groups})
+    write_federation(tmp_path, STEPS | {"learnerGroups": groups}, default_masks=True)
     with ExitStack() as stack:
-        processes = [
-            stack.enter_context(coordinator.coordinating("federation.yaml", "out", "site", default_masks=True))
-        ]
+        processes = [stack.enter_context(coordinator.coordinating("federation.yaml", "out", "site"))]
         processes += [stack.enter_context(site.running(*JOIN_SITE, f"--state-dir=site-{n}")) for n in range(3)]
         all_succeed(processes)
     check_steps(tmp_path / "out", [1, 2, 3])
@@ -132,44 +133,32 @@ def test_earlier_sites_take_part_in_a_study_that_is_masked_by_default(oldest: Re
     assert steps.count("opened") == ROUNDS
 
 
-def test_a_study_stops_if_a_peer_cannot_widen_the_range_of_the_masks(machines, tmp_path: Path) -> None:
-    coordinator, site = machines
+def test_both_releases_widen_the_range_of_the_masks(machines, tmp_path: Path) -> None:
     copy_code(tmp_path)
-    write_federation(tmp_path, {"learner": {"entrypoint": "step_learner:LeapingLearner"}} | MASKS | THREE_LEARNERS)
-    with (
-        coordinator.coordinating("federation.yaml", "out", "site") as controller,
-        site.running(*JOIN_SITE, "--state-dir=site"),
-    ):
-        assert controller.wait(HANG_SECONDS) != 0
-    federation = json.loads((tmp_path / "out" / "summary.json").read_text())["document"]
-    assert (federation["state"], federation["committedRounds"]) == ("Failed", 1)
-    assert "clippingRange" in federation["message"]
-    # The site has sent its keys and shares for round 2, but has only helped to open the sum of round 1.
-    steps = [entry["step"] for entry in site.entries("site") if entry["kind"] == "masking"]
-    assert steps.count("opened") == 1
+    output = run(*machines, {"learner": {"entrypoint": "step_learner:LeapingLearner"}} | MASKS | THREE_LEARNERS)
+    # In one round, the site adds 100 instead of its step.
+    expected = (ROUNDS * (1 + 2 + 1) * STEP + 100 - STEP) / 3
+    np.testing.assert_allclose(load_file(output / "model.safetensors")["w"], expected, atol=1e-4)
 
 
 @pytest.mark.parametrize("spec", [CKKS, {"topology": {"type": "Swarm"}}], ids=["Ckks", "Swarm"])
 def test_both_releases_share_a_model_key(spec: dict[str, Any], oldest: Release, tmp_path: Path) -> None:
     copy_code(tmp_path)
     key = str(tmp_path / "model.key")
-    oldest.metisfl(tmp_path, "key", "new", "--output", key)
-    site = Machine(tmp_path, oldest.environment)
+    site = Machine(tmp_path, oldest)
+    site.metisfl("key", "new", "--output", key)
     check_steps(run(Machine(tmp_path), site, spec | STEPS | THREE_LEARNERS, "--key", key), [1, 2, 1])
 
 
-@pytest.mark.parametrize("spec", [MASKS, {"privacy": {}}], ids=["masks", "no masks"])
-async def test_both_releases_answer_each_type_of_analysis(machines, spec: dict[str, Any], tmp_path: Path) -> None:
+@pytest.mark.parametrize("spec", [MASKS, NO_MASKS], ids=["masks", "no masks"])
+def test_both_releases_answer_each_type_of_analysis(machines, spec: dict[str, Any], tmp_path: Path) -> None:
     coordinator, site = machines
     write_trial(tmp_path, **spec)
     with coordinator.coordinating("federation.yaml", "run", "c") as controller, site.running(*JOIN) as learner:
         all_succeed([controller, learner])
     results = json.loads((tmp_path / "run" / "results.json").read_text())
     check_results(results, tmp_path)
-    # The tests of stored analyses compare today's trees with those that each release has stored.
-    (today := tmp_path / "today").mkdir()
-    write_trial(today, **spec)
-    check_trees(results, (await run_trial(today)).results)
+    check_trees(results, stored_json(OLDEST_PEER, "analyses/complete/run/results.json"))
 
 
 def test_both_releases_check_each_other_s_identity_keys(machines, tmp_path: Path) -> None:
@@ -195,45 +184,14 @@ def test_both_releases_check_each_other_s_identity_keys(machines, tmp_path: Path
     assert not {each["reason"] for each in warnings} & {"PeersNotAttesting", "AttestationsNotPassed"}
 
 
-def test_an_upgraded_site_needs_no_consent_for_a_study_that_it_has_joined(oldest: Release, tmp_path: Path) -> None:
-    earlier, today = Machine(tmp_path, oldest.environment), Machine(tmp_path)
-    del today.environment["METISFL_ALLOW_PLAIN_UPDATES"]
-    copy_code(tmp_path)
-    write_federation(tmp_path, STEPS | {"learnerGroups": [{"name": "site", "external": True, "maxLearners": 2}]})
-    with earlier.coordinating("federation.yaml", "out", "site") as controller:
-        ledger = tmp_path / "joined" / "ledger.jsonl"
-        with earlier.running(*JOIN_SITE, "--state-dir=joined") as site:
-            eventually(lambda: ledger.exists() and '"kind": "ready"' in ledger.read_text(), "it is ready", needs=[site])
-        refused = today.run(*JOIN_SITE, "--state-dir=new")
-        assert "spec.plainUpdates" in refused.stderr
-        with (
-            today.running(*JOIN_SITE, "--state-dir=joined") as upgraded,
-            today.running(*JOIN_SITE, "--state-dir=new", "--allow-plain-updates") as consenting,
-        ):
-            all_succeed([controller, upgraded, consenting])
-
-
-def test_an_earlier_site_is_refused_if_it_cannot_read_the_table(oldest: Release, tmp_path: Path) -> None:
-    coordinator, site = Machine(tmp_path), Machine(tmp_path, oldest.environment)
-    copy_code(tmp_path)
-    columns = [{"name": "age", "detectionLimits": True}, {"name": "row"}]
-    table = {"columns": columns, "target": "row", "missingIndicators": True}
-    groups = [{"name": "site", "external": True, "maxLearners": 2}]
-    write_federation(tmp_path, STEPS | {"table": table, "learnerGroups": groups})
-    with coordinator.coordinating("federation.yaml", "out", "site"):
-        refused = site.run(*JOIN_SITE, "--state-dir=site")
-    assert refused.returncode == REFUSED, refused.stderr
-    assert re.search(r"missingIndicators.* detectionLimits, .* 0\.11\.0 or later", refused.stderr), refused.stderr
-
-
 @pytest.mark.parametrize("too_old", ["learner", "controller"])
 def test_an_older_peer_is_refused_before_the_first_round(too_old: str, release_of, tmp_path: Path) -> None:
-    today, older = Machine(tmp_path), Machine(tmp_path, release_of("0.9.0").environment)
+    today, older = Machine(tmp_path), Machine(tmp_path, release_of("0.10.0"))
     coordinator, site = (today, older) if too_old == "learner" else (older, today)
-    copy_code(tmp_path)
-    write_federation(tmp_path, STEPS)
-    with coordinator.coordinating("federation.yaml", "out", "site"):
-        refused = site.run(*JOIN_SITE, "--state-dir=site")
+    # A controller compiles no kernels for analyses.
+    write_trial(tmp_path, learnerGroups=[{"name": "c", "external": True, "maxLearners": 3}])
+    with coordinator.coordinating("federation.yaml", "run", "c"):
+        refused = site.run(*JOIN)
     assert refused.returncode == REFUSED, refused.stderr
-    assert re.search(rf"{too_old} has .* needs 0\.10\.0 or later", refused.stderr), refused.stderr
-    assert not {"model", "training", "evaluating"} & {entry["kind"] for entry in site.entries("site")}
+    assert re.search(rf"{too_old} has .* needs 0\.11\.0 or later", refused.stderr), refused.stderr
+    assert not {"analysis", "sums"} & {entry["kind"] for entry in today.entries("c")}

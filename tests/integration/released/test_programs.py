@@ -1,8 +1,6 @@
 """Programs written against the last release find its commands, Python names, REST paths and fields."""
 
-import json
 import pkgutil
-import tarfile
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -13,7 +11,7 @@ from metisfl_cli.main import main
 from metisfl_driver.cluster.crd import crd
 from metisfl_site.offers.settings import Site
 from tests.integration.released import interface
-from tests.integration.released.archives import ARCHIVES
+from tests.integration.released.archives import stored_json
 from tests.integration.released.intended_changes import assert_intended
 from tests.integration.released.interface import breaks, part
 from tests.integration.released.release import LAST, ROOT
@@ -30,8 +28,7 @@ OPTIONAL_ADAPTERS = {
 
 @pytest.fixture(scope="module")
 def released():
-    with tarfile.open(ARCHIVES[LAST]) as archive:
-        return json.load(archive.extractfile("./interface.json"))
+    return stored_json(LAST, "interface.json")
 
 
 @pytest.fixture(scope="module")

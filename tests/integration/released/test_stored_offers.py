@@ -79,3 +79,13 @@ def test_a_study_continues_without_a_new_approval(machine, said):
     before, now = said["entries"]["halfway"], machine.entries(f"{SITE}/studies/halfway/state")
     assert_contains(now[: len(before)], before)
     assert used(machine) == BEGUN + ROUNDS - STORED_ROUNDS
+
+
+@pytest.mark.parametrize("version", ["0.10.0"])
+def test_an_upgraded_site_needs_no_consent_to_plain_updates_for_a_study_that_it_has_joined(machine):
+    """That release did not ask for this consent."""
+    del machine.environment["METISFL_ALLOW_PLAIN_UPDATES"]
+    with machine.coordinating("halfway.yaml", "halfway", SITE, "--resume") as run:
+        machine.metisfl("join", f"halfway/bundles/{SITE}.yaml", f"--state-dir={SITE}/studies/halfway/state")
+        assert run.wait(HANG_SECONDS) == 0
+    np.testing.assert_allclose(load_file(machine.folder / "halfway/model.safetensors")["w"], ROUNDS * STEP, atol=1e-6)

@@ -16,13 +16,19 @@ from tests.integration.released.rotating import each_of
 
 pytestmark = pytest.mark.usefixtures("preloaded_torch")
 
-VERSIONS = ["0.5.0", "0.6.0", "0.7.0", "0.10.0"]
+VERSIONS = ["0.5.0", "0.6.0", "0.7.0", *since("0.10.0")]
 FIRST_PROJECTS = ["classification", "regression", "images"]
-ALL_PROJECTS = [
-    (version, name) for version in VERSIONS for name in (PROJECTS if version == "0.10.0" else FIRST_PROJECTS)
-]
 NUMBER = re.compile(r"-?\d+\.?\d*")
 WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "ExamplesShared", "HeldOutExamplesTrained", "SplitChanged"}
+
+
+def projects_of(versions):
+    """One case for each project of each release."""
+    return [
+        pytest.param(version, name, marks=case.marks)
+        for version, case in zip(versions, each_of(versions), strict=True)
+        for name in (PROJECTS if version in since("0.10.0") else FIRST_PROJECTS)
+    ]
 
 
 @pytest.fixture
@@ -59,7 +65,7 @@ def test_a_new_run_divides_the_data_and_learns_as_before(machine):
     assert not reasons_of(now) & WRONG_SPLIT
 
 
-@pytest.mark.parametrize(("version", "name"), ALL_PROJECTS)
+@pytest.mark.parametrize(("version", "name"), projects_of(VERSIONS))
 def test_a_stored_run_continues_with_the_same_examples(machine, version):
     before = summary_of(machine, "trained")
     run_project(machine, PROJECT_ROUNDS + 1, "--output", "trained", "--resume")
@@ -85,7 +91,7 @@ def test_a_stored_model_gives_the_same_predictions(machine):
 
 
 @pytest.mark.parametrize("name", ["images"])
-@pytest.mark.parametrize("version", ["0.7.0", "0.10.0"])
+@pytest.mark.parametrize("version", each_of(["0.7.0", *since("0.10.0")]))
 def test_the_command_predicts_for_a_stored_run_as_its_script_did(machine, name, monkeypatch, capsys):
     """Earlier projects have no `create_predictor`, so only their script predicts."""
     monkeypatch.chdir(machine.folder)
@@ -98,7 +104,7 @@ def test_the_command_predicts_for_a_stored_run_as_its_script_did(machine, name, 
 
 
 @pytest.mark.parametrize("source", ["./trained", "archive.tar"])
-@pytest.mark.parametrize(("version", "name"), [each for each in ALL_PROJECTS if each[0] in since("0.7.0")])
+@pytest.mark.parametrize(("version", "name"), projects_of(["0.7.0", *since("0.10.0")]))
 def test_the_code_that_a_run_has_kept_predicts_the_same(machine, name, source):
     folder = machine.folder
     (folder / "learner.py").unlink()

@@ -7,7 +7,7 @@ import pytest
 
 from tests.integration.released.archives import ARCHIVES
 from tests.integration.released.machine import Machine
-from tests.integration.released.release import unpacked
+from tests.integration.released.release import since, unpacked
 
 
 def fields_of(value, path=""):
@@ -41,7 +41,7 @@ def names_in(folder):
     ],
     ids=["analyses", "statistics"],
 )
-@pytest.mark.parametrize("version", ["0.5.0", "0.6.0", "0.7.0", "0.10.0"])
+@pytest.mark.parametrize("version", ["0.5.0", "0.6.0", "0.7.0", *since("0.10.0")])
 def test_a_publication_that_is_written_again_keeps_its_files_fields_and_columns(version, run, example, tmp_path):
     folder = unpacked(ARCHIVES[version], tmp_path, run)
     before = names_in(folder / "publication")

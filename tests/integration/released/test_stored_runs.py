@@ -2,7 +2,7 @@
 
 import json
 import sqlite3
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import numpy as np
 import pytest
@@ -10,6 +10,7 @@ from safetensors.numpy import load_file
 
 from tests.integration.released.archives import (
     ARCHIVES,
+    JOINS,
     ROUNDS,
     RUN,
     STORED_0_2,
@@ -18,10 +19,11 @@ from tests.integration.released.archives import (
     VERSIONS,
 )
 from tests.integration.released.machine import Machine
-from tests.integration.released.release import assert_contains, unpacked
+from tests.integration.released.release import assert_contains, since, unpacked
 from tests.integration.released.rotating import each_of
 from tests.integration.released.step_learner import STEP
 from tests.support.instructed import as_matrix, federated_averaging
+from tests.support.waiting import all_succeed
 
 SCALE = 3
 """The factor of the metric in the stored run with masked metrics."""
@@ -108,7 +110,7 @@ def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path
     assert "SettingsChanged" not in {each["reason"] for each in summary["warnings"]}
 
 
-@pytest.mark.parametrize("version", each_of(["0.6.0", "0.7.0", "0.10.0"]))
+@pytest.mark.parametrize("version", each_of(["0.6.0", "0.7.0", *since("0.10.0")]))
 def test_an_asynchronous_run_with_balanced_steps_keeps_its_versions_and_their_weights(version, tmp_path):
     folder = unpacked(ARCHIVES[version], tmp_path, "asynchronous")
 
@@ -183,7 +185,7 @@ def test_the_code_that_a_run_has_kept_reads_the_kept_settings(tmp_path):
 
 
 @pytest.mark.parametrize("options", [RESUME, RESTORE], ids=["folder", "archive"])
-@pytest.mark.parametrize("version", ["0.9.0", "0.10.0"])
+@pytest.mark.parametrize("version", each_of(since("0.9.0")))
 def test_a_run_continues_with_its_named_models(version, options, tmp_path):
     folder = unpacked(ARCHIVES[version], tmp_path, "clusters")
     Machine(folder).metisfl(
@@ -191,8 +193,9 @@ def test_a_run_continues_with_its_named_models(version, options, tmp_path):
     )
     for name, sites in {"cluster-0": (0, 2), "cluster-1": (1, 3)}.items():
         model = load_file(folder / options[1] / "named-models" / name / "model.safetensors")
-        # These runs were started without a seed, and continue without one.
-        np.testing.assert_allclose(as_matrix(model), federated_averaging(sites, ROUNDS, seed_offset=0), atol=1e-10)
+        # Before 0.11.0, runs were started without a seed, and they continue without one.
+        seeding = {} if version in since("0.11.0") else {"seed_offset": 0}
+        np.testing.assert_allclose(as_matrix(model), federated_averaging(sites, ROUNDS, **seeding), atol=1e-10)
 
 
 def test_the_sites_compare_later_versions_with_the_winner_of_the_stored_votes(tmp_path):
@@ -207,8 +210,9 @@ def test_the_sites_compare_later_versions_with_the_winner_of_the_stored_votes(tm
 
 @pytest.mark.usefixtures("preloaded_torch")
 @pytest.mark.parametrize("options", [RESUME, RESTORE], ids=["folder", "archive"])
-def test_gradient_steps_continue_with_the_state_of_their_optimiser(options, tmp_path):
-    folder = unpacked(ARCHIVES["0.10.0"], tmp_path, "gradient-steps")
+@pytest.mark.parametrize("version", each_of(since("0.10.0")))
+def test_gradient_steps_continue_with_the_state_of_their_optimiser(version, options, tmp_path):
+    folder = unpacked(ARCHIVES[version], tmp_path, "gradient-steps")
 
     def versions(run):
         with closing(sqlite3.connect(folder / run / "history.sqlite")) as history:
@@ -223,3 +227,29 @@ def test_gradient_steps_continue_with_the_state_of_their_optimiser(options, tmp_
     assert versions(options[1])[: len(before)] == before
     summary = json.loads((folder / options[1] / "summary.json").read_text())
     assert not {"SettingIgnored", "SettingsChanged"} & {each["reason"] for each in summary["warnings"]}
+
+
+@pytest.mark.parametrize("version", each_of(since("0.11.0")))
+def test_a_run_keeps_the_masks_that_it_got_by_default_and_its_sites(version, tmp_path):
+    machine = Machine(unpacked(ARCHIVES[version], tmp_path, "default-masks"))
+    del machine.environment["METISFL_ALLOW_PLAIN_UPDATES"]
+    with ExitStack() as stack:
+        run = stack.enter_context(machine.coordinating("federation.yaml", "run", "site", "--resume"))
+        all_succeed([run, *(stack.enter_context(machine.running(*join)) for join in JOINS)])
+    model = load_file(machine.folder / "run" / "model.safetensors")
+    np.testing.assert_allclose(model["w"], ROUNDS * np.mean([1, 2, 3]) * STEP, atol=1e-4)
+    steps = [entry["step"] for entry in machine.entries("site-0") if entry["kind"] == "masking"]
+    assert steps.count("opened") == ROUNDS
+
+
+@pytest.mark.parametrize("version", each_of(since("0.11.0")))
+def test_a_run_that_a_fault_has_stopped_keeps_its_versions_and_ends_once_that_is_accepted(version, tmp_path):
+    machine = Machine(unpacked(ARCHIVES[version], tmp_path, "fault"))
+    summary = machine.folder / "run" / "summary.json"
+    before = json.loads(summary.read_text())
+    assert before["document"]["state"] == "Failed"
+    machine.metisfl(*RUN, "--resume", "--set=accept=[ModelDiverged]")
+    now = json.loads(summary.read_text())
+    assert now["document"]["state"] == "Complete"
+    assert_contains(now["models"], before["models"])
+    assert "AcceptedFaults" in {caveat["kind"] for caveat in now["document"]["caveats"]}

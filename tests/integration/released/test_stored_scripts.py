@@ -9,11 +9,11 @@ from safetensors.numpy import load_file
 
 from tests.integration.released.archives import ARCHIVES, RUN, STORED_ROUNDS
 from tests.integration.released.machine import Machine
-from tests.integration.released.release import unpacked
+from tests.integration.released.release import since, unpacked
 from tests.integration.released.rotating import each_of
 
 
-@pytest.mark.parametrize("version", each_of(["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.10.0"]))
+@pytest.mark.parametrize("version", each_of(["0.4.0", "0.5.0", "0.6.0", "0.7.0", *since("0.10.0")]))
 def test_an_interrupted_script_ends_with_the_model_of_its_run_alone(version, tmp_path):
     folder = unpacked(ARCHIVES[version], tmp_path, "script")
     assert any(folder.glob(f"run/**/script-states/{STORED_ROUNDS}-*"))

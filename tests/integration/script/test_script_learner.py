@@ -19,7 +19,7 @@ from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import is_about_data
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.script.exchange import Exchange, LoopSettings
-from metisfl_learner.script.job import ScriptError, ScriptRefusedError
+from metisfl_learner.script.job import Job, ScriptError, ScriptRefusedError
 from metisfl_learner.script.learner import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE
 from metisfl_learner.script.loop import Loop
 from metisfl_learner.script.names import ScriptNames
@@ -37,6 +37,13 @@ from tests.support.waiting import HANG_SECONDS, eventually
 def test_a_restart_is_reported_also_without_the_state_directory(start, contributed):
     learner = start(sys.executable, SCRIPT, contributed=contributed)
     assert ("ScriptRestarted" in learner.context.warnings.messages) is contributed
+
+
+def test_a_script_of_release_0_10_is_refused(start, monkeypatch):
+    description = Job.description
+    monkeypatch.setattr(Job, "description", lambda *given: description(*given) | {"can_mix_layouts": False})
+    with pytest.raises(ScriptRefusedError, match="the script imports another release of metisfl; install"):
+        start(sys.executable, SCRIPT)
 
 
 def test_a_script_runs_alone(tmp_path):

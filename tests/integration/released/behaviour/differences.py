@@ -8,7 +8,7 @@ from typing import Any
 
 _VARYING = re.compile(
     r"""
-    [sS]econds | (Time|At|Seen|[sS]ha256|\.uid|\.configuration|\.bytes|\.versions\.\w+)$
+    [sS]econds | (Time|At|Seen|[sS]ha256|\.uid|\.configuration|\.bytes|\.versions\.[\w-]+)$
     | \.learners\[.*\]\.(connected|activity|state)$
     | \.(message|ending|detail|summary|federationYaml)$
     """,

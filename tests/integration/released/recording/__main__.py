@@ -15,6 +15,7 @@ import yaml
 
 from tests.integration.released import interface, used_names
 from tests.integration.released.archives import ARCHIVES
+from tests.integration.released.behaviour.observing import example_policies, observe
 from tests.integration.released.machine import Machine
 from tests.integration.released.projects import PROJECTS
 from tests.integration.released.recording import runs, sites
@@ -51,18 +52,22 @@ def main() -> None:
 def _record(release: Release, stored: Path) -> None:
     def machine(folder: str) -> Machine:
         (stored / folder).mkdir(parents=True)
-        return Machine(stored / folder, release.environment)
+        return Machine(stored / folder, release)
 
     runs.sweeps(machine("sweeps/finished"), machine("sweeps/interrupted"))
     runs.gradient_steps(machine("gradient-steps"))
     runs.script(machine("script"))
     runs.asynchronous(machine("asynchronous"))
     runs.clusters(machine("clusters"))
+    runs.fault(machine("fault"))
     for name in PROJECTS:
         runs.project(machine(f"projects/{name}"))
     sites.offers(machine("offers"))
+    sites.default_masks(machine("default-masks"))
     openapi = sites.analyses(machine("analyses/complete"))
     (stored / "interface.json").write_text(json.dumps(_interface(release, COMMITS[LAST], openapi)))
+    seen = observe(stored.with_name("behaviour"), release.environment, example_policies(LAST))
+    (stored / "behaviour.json").write_text(json.dumps(seen))
 
 
 def _interface(release: Release, commit: str, openapi: dict) -> dict:

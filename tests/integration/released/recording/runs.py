@@ -63,6 +63,14 @@ def asynchronous(machine: Machine) -> None:
     _interrupt(machine, RUN, 3, STALLS_FROM_ROUND="6")
 
 
+def fault(machine: Machine) -> None:
+    spec = {"learner": {"entrypoint": "continued_learners:DivergingLearner"}, "termination": {"maxRounds": ROUNDS}}
+    _write_run(machine, "continued_learners.py", spec)
+    failed = machine.run(*RUN)
+    assert "ModelDiverged" in failed.stdout + failed.stderr, failed
+    machine.metisfl("export", "./run", "-o", "archive.tar")
+
+
 def clusters(machine: Machine) -> None:
     for name in ("federation.yaml", "learner.py", "rule.py"):
         text = output_of(["git", "show", f"{COMMITS[LAST]}:examples/clusters/{name}"], ROOT)

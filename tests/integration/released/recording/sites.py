@@ -9,9 +9,10 @@ from pathlib import Path
 import httpx
 import yaml
 
-from tests.integration.released.archives import INTERRUPTED, MAX_TRAININGS, ROUNDS, STORED_ROUNDS
+from tests.integration.released.archives import INTERRUPTED, JOINS, MAX_TRAININGS, ROUNDS, STORED_ROUNDS
 from tests.integration.released.machine import SITE, Machine, copy_code, write_document
 from tests.integration.released.trial import JOIN, MASKS, POLICY, TRIAL, write_trial
+from tests.support.no_masks import declining_masks
 from tests.support.waiting import eventually
 
 _PRIVATE = {
@@ -72,6 +73,23 @@ def _complete(machine: Machine) -> None:
     machine.metisfl("results", "run", "-o", "tables")
 
 
+def default_masks(machine: Machine) -> None:
+    folder = machine.folder
+    copy_code(folder)
+    groups = [{"name": "site", "external": True, "maxLearners": len(JOINS)}]
+    write_document(folder / "federation.yaml", "Federation", _STEPS | {"learnerGroups": groups}, "steps")
+
+    def all_stall() -> bool:
+        ledgers = [_read(file) for file in folder.glob("site-*/ledger.jsonl")]
+        return sum(ledger.count('"kind": "training"') > STORED_ROUNDS for ledger in ledgers) == len(JOINS)
+
+    with ExitStack() as stack:
+        run = stack.enter_context(machine.coordinating("federation.yaml", "run", "site"))
+        for join in JOINS:
+            stack.enter_context(machine.running(*join, end=signal.SIGKILL, STALLS_IN_ROUND=str(STORED_ROUNDS + 1)))
+        eventually(all_stall, "the sites stall", needs=[run])
+
+
 def offers(machine: Machine) -> None:
     folder = machine.folder
     for name in ("cards", "inbox"):
@@ -79,11 +97,10 @@ def offers(machine: Machine) -> None:
     for place in (folder, folder / "code"):
         copy_code(place, "spread.py")
     machine.metisfl("offer", "--new-key", "signing")
-    unconfined = ["--no-confine"] if "--no-confine" in machine.site("init", "--help") else []
-    machine.site("init", *unconfined, "--name", SITE, "--inbox", "inbox", "--coordinator", "signing.pub")
+    machine.site("init", "--no-confine", "--name", SITE, "--inbox", "inbox", "--coordinator", "signing.pub")
     # `init` writes absolute paths.
     datasets = {
-        "steps": {"policy": {"maxTrainings": MAX_TRAININGS}},
+        "steps": {"policy": {"maxTrainings": MAX_TRAININGS, "plainUpdates": True}},
         "trial": {"policy": {"analyses": POLICY["analyses"]}},
     }
     spec = yaml.safe_load(_read(folder / SITE / "site.yaml"))["spec"] | {"inbox": "../inbox", "datasets": datasets}
@@ -92,7 +109,7 @@ def offers(machine: Machine) -> None:
         serve = ("site", "serve", "--dir", SITE)
         with machine.running(*serve, end=signal.SIGKILL, STALLS_IN_ROUND=str(STORED_ROUNDS + 1)):
             for study, spec in STUDIES.items():
-                write_document(folder / f"{study}.yaml", "Federation", spec, study)
+                write_document(folder / f"{study}.yaml", "Federation", declining_masks(spec), study)
                 stack.enter_context(machine.coordinating(f"{study}.yaml", study, SITE))
             shutil.copy(folder / SITE / f"{SITE}.pub", folder / "cards")
             digests = {study: machine.offer(study) for study in STUDIES if study != "unread"}
