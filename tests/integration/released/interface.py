@@ -16,6 +16,9 @@ MODULES = (
 )
 """Those of docs/reference/python-api.md, and the one that a moved Flower app imports."""
 
+_PACKAGES = ("metisfl", "metisfl_driver", "metisfl_learner", "metisfl_reader", "metisfl_simulation")
+"""Those that define the names of MODULES."""
+
 _RECEIVED = {
     "PrivateTraining": "metisfl_learner.private_training.PrivateTraining",
     "SimulationResult": "metisfl_simulation.python_api.SimulationResult",
@@ -63,7 +66,7 @@ def python_names(root, *, documented):
     packages = [file.parent for file in root.glob("*/metisfl*/__init__.py")]
     loader = griffe.GriffeLoader(search_paths=[package.parent for package in packages], allow_inspection=False)
     # A dataclass only inherits fields from packages that were loaded before its own, as they are in this order.
-    for name in sorted(package.name for package in packages):
+    for name in _PACKAGES:
         loader.load(name)
     # Users get these without an import that can be read from the source.
     elsewhere = _RECEIVED | {

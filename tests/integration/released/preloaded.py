@@ -8,7 +8,7 @@ import importlib
 import os
 
 from metisfl_controller import kernel_cache
-from metisfl_controller.libraries import configure_libraries
+from metisfl_controller.libraries import allow_scipy, configure_libraries
 from metisfl_driver.local.plan import TABLE_MODULES
 from tests.support import kernels
 
@@ -38,4 +38,6 @@ for name in (
 importlib.import_module("metisfl_controller.aggregation.registry").rule_classes()
 importlib.import_module("pyarrow").enable_signal_handlers(False)
 importlib.import_module("numba.core.registry").cpu_target.target_context.refresh()
+allow_scipy()
+importlib.import_module("sklearn.datasets")  # The learners of the example import it.
 gc.freeze()

@@ -83,6 +83,7 @@ def check_steps(output: Path, factors: list[int]) -> None:
     np.testing.assert_allclose(model["w"], ROUNDS * np.mean(factors) * STEP, atol=1e-4)
 
 
+@pytest.mark.usefixtures("preloaded_torch")
 @pytest.mark.parametrize(
     "spec",
     [

@@ -11,6 +11,8 @@ from tests.integration.released.machine import Machine
 from tests.integration.released.projects import PROJECTS
 from tests.integration.released.release import LAST, ROOT, unpacked
 
+pytestmark = pytest.mark.usefixtures("preloaded_torch")
+
 REPEATABLE = ("--no-progress", "--set=training.seed=7", "--set=aggregation.deterministic=true")
 JOBS = {
     "run": ("run", "--set=termination.maxRounds=3"),
@@ -23,7 +25,9 @@ def assert_same_bytes(name, folder, release, command, *options):
     models = []
     for output, machine in {"before": Machine(folder, release), "now": Machine(folder)}.items():
         machine.metisfl(command, "federation.yaml", "--output", output, *REPEATABLE, *options)
-        models.append({key: each.tobytes() for key, each in load_file(folder / output / "model.safetensors").items()})
+        # Not the result: among versions with equal metrics, the choice of release 0.11.0 depends on timing.
+        last = max((folder / output / "models").glob("v*.safetensors"))
+        models.append({key: tensor.tobytes() for key, tensor in load_file(last).items()})
     before, now = models
     assert any(map(any, before.values())), "the model has only zeros"
     assert_intended([] if now == before else [f"{name}: the model has other bytes"])
@@ -36,7 +40,6 @@ def test_an_example_gives_the_same_model(name, release_of, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("preloaded_torch")
 @pytest.mark.parametrize("name", PROJECTS)
 def test_a_project_of_the_release_gives_the_same_model(name, release_of, tmp_path):
     folder = unpacked(ARCHIVES[LAST], tmp_path, f"projects/{name}")

@@ -184,6 +184,7 @@ def test_the_code_that_a_run_has_kept_reads_the_kept_settings(tmp_path):
     assert Machine(folder).script("show.py").split() == [str(SCALE)]
 
 
+@pytest.mark.usefixtures("preloaded_torch")
 @pytest.mark.parametrize("options", [RESUME, RESTORE], ids=["folder", "archive"])
 @pytest.mark.parametrize("version", each_of(since("0.9.0")))
 def test_a_run_continues_with_its_named_models(version, options, tmp_path):
