@@ -12,7 +12,12 @@ from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.bookkeeping.termination import Observed
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics, undefined_metrics
+from metisfl_controller.rounds.values.evaluation import (
+    EvaluationReport,
+    combined_metrics,
+    in_order_of_names,
+    undefined_metrics,
+)
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.rounds.values.panels import Panel
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
@@ -206,7 +211,7 @@ class Evaluators:
         if self._result is not None and version == self._result.version and self._result.evaluated_by - reports.keys():
             return  # These metrics would replace stored ones of other evaluators.
         conclusive = version not in self.versions
-        means = combined_metrics(reports.values())
+        means = combined_metrics(in_order_of_names(reports))
         panel = Panel.of(reports)
         if means:
             self._emit(m.RecordMetrics(version, means, MetricSource.EVALUATORS, conclusive, dict(reports), panel))

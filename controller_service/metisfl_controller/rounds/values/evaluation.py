@@ -277,7 +277,13 @@ class Evaluation:
             del self.reports[learner]
 
     def means(self) -> dict[str, Mean]:
-        return combined_metrics(self.reports.values())
+        return combined_metrics(in_order_of_names(self.reports))
+
+
+def in_order_of_names(reports: Mapping[str, EvaluationReport]) -> list[EvaluationReport]:
+    """Return the learners' reports in a fixed order. In the order of their arrival, a mean's last digit would depend on
+    timing, and so would the choice between two equally good versions."""
+    return [reports[learner] for learner in sorted(reports)]
 
 
 def undefined_metrics(reports: Collection[EvaluationReport]) -> set[str]:

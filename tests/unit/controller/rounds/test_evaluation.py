@@ -2,12 +2,13 @@
 
 import sys
 from fractions import Fraction
+from itertools import permutations
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, weighted_means
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport, Mean, weighted_means
 
 values = st.floats(allow_nan=False, allow_infinity=False)
 reports = st.lists(
@@ -59,3 +60,10 @@ def test_the_mean_of_equal_values_is_that_value(value: float, examples: list[int
 )
 def test_weighted_means_of_known_reports(given_reports: list[EvaluationReport], expected: dict[str, Mean]) -> None:
     assert weighted_means(given_reports) == expected
+
+
+def test_the_metrics_of_a_version_do_not_depend_on_the_order_of_the_reports() -> None:
+    correct = {"a": 37, "b": 36, "c": 38}
+    reports = {name: EvaluationReport(38, {"accuracy": count / 38}) for name, count in correct.items()}
+    values = {Evaluation(1, dict(order)).means()["accuracy"].value for order in permutations(reports.items())}
+    assert list(values) == [pytest.approx(111 / 114)]
