@@ -9,7 +9,6 @@ from pathlib import Path
 from metisfl import logs
 from metisfl.exits import DataError
 from metisfl.host.allocator import keep_chunk_memory
-from metisfl.host.garbage import skip_collections_at_exit
 from metisfl.host.library_defaults import NO_CALLS_HOME, set_library_defaults
 from metisfl.launcher import child
 from metisfl.settings import SettingsError, SettingsReader
@@ -121,6 +120,4 @@ def _write_termination_log(termination_log: Path | None, message: str) -> None:
 
 
 if __name__ == "__main__":
-    status = main()
-    skip_collections_at_exit()
-    sys.exit(status)
+    child.end(main())

@@ -1,6 +1,7 @@
 """Shortens a process's start and exit, of which garbage collections take a third once a framework is imported."""
 
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -26,7 +27,8 @@ def rare_collections() -> Iterator[None]:
 def skip_collections_at_exit() -> None:
     """Skip the garbage collections at exit, unless a file is still open: it may only be completed when its object is
     collected."""
-    if not may_have_open_file():
+    # Triton, which PyTorch for CUDA imports, would print its uncollected objects as leaks.
+    if not may_have_open_file() and "triton" not in sys.modules:
         gc.freeze()
 
 
