@@ -57,6 +57,8 @@ class NameList:
             return difference
         if other.count != self.count:
             return f"{other.count} entries instead of {self.count}"
+        if self.count == 1:
+            return "another value"
         if other.sorted_digest == self.sorted_digest:
             return f"the same {self.count} entries in another order"
         return f"some of the {self.count} entries differ"
