@@ -742,10 +742,10 @@ class Learner(ABC):
     learner whose list differs from the federation's. The controller receives columns and classes as text, and other
     lists only as hashes. The adapters for PyTorch, Lightning and Transformers declare the class names of a torchvision
     or Hugging Face data set, the `classes` of your own data set, or else the model's `id2label`. They also declare the
-    vocabulary of a tokenizer that the collator, the data set or the model refers to. They declare nothing if layers
-    other than normalisation layers are personal (trained but never sent). JaxLearner and KerasLearner declare the
-    columns of data frames. KerasLearner also declares a data set's `class_names` and the vocabularies of its layers.
-    For SklearnLearner, see its description."""
+    vocabulary of a tokenizer that the collator, the data set or the model refers to, and the rank and `lora_alpha` of
+    PEFT's adapters. They declare nothing if layers other than normalisation layers are personal (trained but never
+    sent). JaxLearner and KerasLearner declare the columns of data frames. KerasLearner also declares a data set's
+    `class_names` and the vocabularies of its layers. For SklearnLearner, see its description."""
 
     has_untrained_weights: bool = True
     """False if `initial_weights` returns weights that were trained on this learner's data. Such weights are used only
@@ -767,6 +767,9 @@ class Learner(ABC):
 
     _evaluator_needs_own_process: ClassVar[bool] = False
     """Whether the user's code may rely on evaluators sharing no module variables with the learners that train."""
+
+    _tunes_language_model: ClassVar[bool] = False
+    """Whether the learner fetches a language model, and trains it to write the site's texts."""
 
     def __init__(self, context: LearnerContext) -> None:
         self.context = context

@@ -87,3 +87,21 @@ class Predictor:
     tokenizer: Any = None
     """The tokenizer of Transformers, if the inputs are texts. `metisfl model export` writes it beside the model, and
     `metisfl.load` takes a list of strings for texts instead of paths."""
+
+
+class Score(NamedTuple):
+    """How well a language model predicts the answers of one conversation. The losses are sums over the tokens."""
+
+    tokens: int
+    loss: float
+    base_loss: float
+    """The loss of the model before it was fine-tuned."""
+
+    is_cut: bool
+
+
+@dataclass(frozen=True, kw_only=True)
+class TextPredictor(Predictor):
+    """A language model. Its `predict` takes a single input, and returns a text."""
+
+    score: Callable[[Any], Score]

@@ -24,7 +24,6 @@ transformers = pytest.importorskip("transformers")
 WORDS = ["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", *FILLER, *TOPICS["billing"], *TOPICS["delivery"]]
 SIZE = {"hidden_size": 32, "num_hidden_layers": 3, "num_attention_heads": 2, "intermediate_size": 32}
 TEXTS = ["refund", "", "why is the parcel still with the courier " * 9]
-CONVERSATIONS = Path(__file__).parents[2] / "examples" / "conversations"
 
 
 @pytest.fixture(autouse=True)
@@ -233,18 +232,3 @@ def test_the_template_exports_its_tokenizer_or_says_that_it_has_none(has_tokeniz
     told = succeed("model export mine/federation.yaml model.safetensors -o exported")
     assert ("the export has no tokenizer" not in told) is has_tokenizer
     assert Path("exported/tokenizer_config.json").exists() is has_tokenizer
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("greeting", [[], [("assistant", "Hello.")]])
-def test_the_example_with_conversations_trains_on_the_answers_only(greeting):
-    try:
-        tokenizer = transformers.AutoTokenizer.from_pretrained("HuggingFaceTB/SmolLM2-135M-Instruct")
-    except OSError as error:
-        pytest.skip(f"the tokenizer cannot be loaded: {error}")
-    turns = [("user", "Who?"), ("assistant", "Team Elm."), ("user", "When?"), ("assistant", "At five.")]
-    messages = [{"role": role, "content": content} for role, content in greeting + turns]
-    examples = list(runpy.run_path(str(CONVERSATIONS / "learner.py"))["examples_of"](messages, tokenizer))
-    trained = [tokenizer.decode([token for token in example["labels"] if token >= 0]) for example in examples]
-    assert trained == ["Team Elm.<|im_end|>\n", "At five.<|im_end|>\n"]
-    assert examples[-1]["input_ids"] == tokenizer.apply_chat_template(messages, return_dict=True)["input_ids"]

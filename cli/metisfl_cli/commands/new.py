@@ -12,6 +12,7 @@ from metisfl import faults
 from metisfl.host.extras import how_to_install, lacking
 from metisfl.user_code.entrypoints import KERAS_BACKEND
 from metisfl_cli.parameters import parameters_option
+from metisfl_cli.projects.conversations import DEFAULT_LANGUAGE_MODEL
 from metisfl_cli.projects.names import plain_name
 from metisfl_cli.projects.pretrained import DEFAULT_NETWORK
 from metisfl_cli.projects.private import FORM_FILE, Privacy
@@ -21,6 +22,7 @@ from metisfl_cli.projects.template import (
     FRAMEWORKS,
     TASKS,
     Template,
+    for_conversations,
     for_framework,
     for_images,
     for_table,
@@ -42,8 +44,8 @@ from metisfl_cli.projects.texts import DEFAULT_ENCODER
     metavar="PATH",
     type=click.Path(path_type=Path, exists=True, resolve_path=True),
     multiple=True,
-    help="A folder with a subfolder of images for each class, or a CSV file or other table. Can be repeated, once for "
-    "each site.  [default: generated data]",
+    help="A folder with a subfolder of images for each class, a CSV file or other table, or a JSON file of "
+    "conversations. Can be repeated, once for each site.  [default: generated data]",
 )
 @click.option("--target", metavar="COLUMN", help="The column of the table to predict.")
 @click.option(
@@ -71,15 +73,16 @@ from metisfl_cli.projects.texts import DEFAULT_ENCODER
     metavar="[NAME]",
     is_flag=False,
     flag_value=DEFAULT_NETWORK,
-    help="Fine-tune a pretrained network for photographs, or a text encoder. NAME is a name on Hugging Face, "
-    f"or a folder.  [default NAME: {DEFAULT_NETWORK}, or for texts {DEFAULT_ENCODER}]",
+    help="Fine-tune a pretrained network for photographs, a text encoder, or a language model. NAME is a name on "
+    f"Hugging Face, or a folder.  [default NAME: {DEFAULT_NETWORK}, for texts {DEFAULT_ENCODER}, and for "
+    f"conversations {DEFAULT_LANGUAGE_MODEL}]",
 )
 @click.option(
     "--person",
     metavar="COLUMN|PATTERN",
-    help="The column that identifies the person of a row, or a regular expression that finds the person in an image's "
-    "path, such as ill/patient17_2.png. No person is then both trained on and held out.  [default: the persons "
-    "that the command finds]",
+    help="The column that identifies the person of a row or a conversation, or a regular expression that finds the "
+    "person in an image's path, such as ill/patient17_2.png. No person is then both trained on and held out.  "
+    "[default: the persons that the command finds]",
 )
 @click.option("--no-person", is_flag=True, help="Look for no persons, and hold out single rows or images.")
 @click.option(
@@ -159,8 +162,8 @@ def new(
     learner.py has the model and loads the data, federation.yaml describes the federation, and predict.py uses the
     trained model. With --framework script, train.py replaces learner.py.
 
-    With --data, the project trains a PyTorch model on your images, rows or texts. Three learners divide a single file
-    or folder among them. If you give several, each becomes a site. The data is not copied.
+    With --data, the project trains a PyTorch model on your images, rows, texts or conversations. Three learners divide
+    a single file or folder among them. If you give several, each becomes a site. The data is not copied.
 
     \b
     Examples:
@@ -173,6 +176,7 @@ def new(
       metisfl new heart --data heart.csv --target disease --epsilon 3
       metisfl new visits --data days.csv --target visits --time day
       metisfl new tickets --data tickets.jsonl --target team --text message
+      metisfl new assistant --data north.jsonl --data south.jsonl --pretrained
       metisfl new moved --from my-flower-app --sites 10
     """
     accept = sorted(set(accept))
@@ -262,7 +266,9 @@ def _chosen_template(
         raise click.UsageError("--person needs a table or a folder of images in --data, and so does --no-person")
     if (choices.person and choices.no_person) or (choices.time and choices.no_time):
         raise click.UsageError("--no-person excludes --person, and --no-time excludes --time")
-    if tables:
+    # With a target, records that have the key `prompt` are the rows of a table.
+    are_conversations = not target and _has_conversations(tables)
+    if tables and not are_conversations:
         encoder = DEFAULT_ENCODER if pretrained == DEFAULT_NETWORK else pretrained
         return for_table(tables, target, task, parameters, choices, encoder, privacy)
     of_tables = {
@@ -272,6 +278,15 @@ def _chosen_template(
         "--time": choices.time,
         "--no-time": choices.no_time,
     }
+    if are_conversations:
+        if not pretrained or privacy or task or parameters or any(of_tables.values()):
+            raise click.UsageError(
+                "--data has conversations. To fine-tune a language model on them, name it, as in --pretrained "
+                f"{DEFAULT_LANGUAGE_MODEL}, and omit -p, --epsilon and the options for tables. To read them as a "
+                "table, name the column to predict with --target"
+            )
+        source = DEFAULT_LANGUAGE_MODEL if pretrained == DEFAULT_NETWORK else pretrained
+        return for_conversations(tables, source, choices.person)
     for option, value in of_tables.items():
         if value:
             raise click.UsageError(f"{option} describes a table; name its file with --data")
@@ -280,6 +295,12 @@ def _chosen_template(
     if not data:
         return for_framework(framework)
     return for_images(data, choices.person, pretrained, privacy, no_person=choices.no_person)
+
+
+def _has_conversations(files: Sequence[Path]) -> bool:
+    from metisfl_learner.conversations.files import has_conversations
+
+    return any(map(has_conversations, files))
 
 
 def federation_name(folder: Path) -> str:

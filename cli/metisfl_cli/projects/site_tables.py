@@ -117,7 +117,7 @@ def draft_for_sites(
         drafts, mappings, mapped = _with_one_spelling(drafts, parameters)
         table = _merge_drafts(drafts, notes, choices.accept)
         if target is None:
-            names = listed((column["name"] for column in table["columns"]), 30)
+            names = listed((column["name"] for column in table["columns"]), 30) or "none that can be used"
             raise click.UsageError(f"name the column to predict with --target; {files[0].name} has {names}")
         table, formats = with_date_parts(table, drafts, notes.add, choices.time)
         found_parameters = {file: formats[file] | mappings[file] for file in files}

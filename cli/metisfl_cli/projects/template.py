@@ -11,6 +11,7 @@ import click
 from metisfl.host.extras import TABLES
 from metisfl.text import listed
 from metisfl_cli.extras import require
+from metisfl_cli.projects.conversations import with_language_model
 from metisfl_cli.projects.images import (
     classes_in,
     folder_of_classes,
@@ -144,6 +145,20 @@ def for_images(
         return template
     settings = private_replacements(privacy.epsilon, len(classes), 0, has_persons=bool(person), is_head=True)
     return _with_privacy(template, settings | {"  table: TABLE\n": ""})
+
+
+def for_conversations(files: Sequence[Path], source: str, person: str | None) -> Template:
+    """Return the template for conversations. `files` has one for each site, or a single one that is divided.
+
+    `source` is the name or the folder of a language model, and `person` the key that names a conversation's person.
+    """
+    learners = _DIVIDING_LEARNERS if len(files) == 1 else 1
+    replacements = with_language_model(files, source, person, learners)
+    groups = _group_replacements(site_names(files), files, {}, {})[_GROUPS]
+    if len(files) == 1:
+        groups += f"\n      parameters: {quoted({'data': str(files[0])})}"
+    commands = ("metisfl predict trained PROMPTS.txt", "metisfl evaluate trained CONVERSATIONS.jsonl", _EXPORT_RESULT)
+    return Template("chat", "transformers", ("torch",), {**replacements, _GROUPS: groups}, commands)
 
 
 def _with_privacy(template: Template, settings: Mapping[str, str]) -> Template:

@@ -34,6 +34,7 @@ from metisfl_learner.adapters.torch.tensors.parameter_names import first_names, 
 from metisfl_learner.adapters.torch.tensors.personal import PersonalTensors
 from metisfl_learner.adapters.torch.tensors.sending import (
     Send,
+    TensorRoles,
     constant_tensors,
     roles,
     stop_at_missing_parameters,
@@ -77,8 +78,8 @@ class ModuleLearner(Learner):
 
         # Decide which tensors are sent, frozen or personal, both in this release and in the earlier layout.
         send = send if isinstance(send, str) else own_patterns(send, model)
-        current_roles = roles(model, send, frozen_scales=context.frozen_scales)
-        earlier_roles = roles(model, send, frozen_scales=context.frozen_scales, earlier_layout=True)
+        current_roles = self._tensor_roles(send, earlier_layout=False)
+        earlier_roles = self._tensor_roles(send, earlier_layout=True)
         self._roles = earlier_roles if context.earlier_layout else current_roles
         context.layouts.differ = current_roles != earlier_roles
         if context.earlier_layout:
@@ -91,6 +92,9 @@ class ModuleLearner(Learner):
         declare(self, "ties", {names.of(name): names.of(first) for name, first in self._roles.ties.items()})
         self.not_trainable = [names.of(name) for name in self._roles.not_trainable]
         self._loader_position = KeptArrays(context, "loader-position")
+
+    def _tensor_roles(self, send: Send, *, earlier_layout: bool) -> TensorRoles:
+        return roles(self.model, send, frozen_scales=self.context.frozen_scales, earlier_layout=earlier_layout)
 
     def _refresh_structure(self) -> Structure:
         """Update and return the description of `self.model`, which a subclass may have replaced."""
