@@ -46,6 +46,7 @@ nav:
       - Writing a learner: learners/writing.md
       - PyTorch: learners/pytorch.md
       - Images and scans: learners/images.md
+      - Language models: learners/language-models.md
       - Keras, JAX, scikit-learn and Flower: learners/frameworks.md
       - Training scripts: learners/scripts.md
       - Large models: learners/large-models.md

@@ -242,6 +242,8 @@ def _export_predictor(request: _Request, result: StoredResult, folder: Path) -> 
     with load_model(ModelRequest(result, request.parameters, is_current=request.current_code), reads) as model:
         assert model.source is not None
         learner_class, trained, predictor = model.source
+        if request.is_onnx and model.description.writes_texts:
+            raise click.UsageError("a language model has no export to ONNX; omit --format, and add --merge")
         if request.is_onnx:
             _notify("converting the model to ONNX, and comparing it with predict …")
             from metisfl_driver.prediction.onnx_export import export_onnx
@@ -254,6 +256,8 @@ def _export_predictor(request: _Request, result: StoredResult, folder: Path) -> 
             with explained("the export"):
                 context = context_without_data(trained.parameters)
                 export_predictor(predictor, trained, learner_class.framework, folder, context, merge=request.merge)
+            if model.description.writes_texts:
+                return _add_language_card(request, folder, trained.parameters)
             needs_code = True
     # The copy of a notebook's run lacks the class, and has whatever other scripts lay beside the notebook.
     is_in_copy = bool(result.settings.code.files) and not given_class.is_entrypoint(result.settings.entrypoint)
@@ -382,6 +386,27 @@ def _add_card(output: Path, folder: Path, table: TableSpec) -> str:
     text = "".join(f"\nCaution: {caveat.text}.\n" for caveat in text_caveats(table))
     text += "\nTo use the model from the folder that contains it:\n\n" + "".join(f"    {line}\n" for line in lines)
     (folder / "README.md").write_text(f"# A model of texts\n{text}", encoding="utf-8")
+    return text.rstrip()
+
+
+def _add_language_card(request: _Request, folder: Path, parameters: Mapping[str, str]) -> str:
+    """Write the card of a language model, which goes wherever the folder is shared, and return its text."""
+    name = request.output.name
+    revision = parameters.get("revision")
+    lines = ["from transformers import pipeline"]
+    if request.merge:
+        lines.append(f"chat = pipeline('text-generation', {name!r})")
+    else:
+        lines.append(f"chat = pipeline('text-generation', {parameters['base']!r}, revision={revision!r})")
+        lines.append(f"chat.model.load_adapter({name!r})")
+    lines.append("print(chat([{'role': 'user', 'content': 'Hello'}])[0]['generated_text'][-1]['content'])")
+    base = parameters["base"] + (f", revision {revision}" if revision else "")
+    text = (
+        f"\nThe base model is {base}. Its licence applies, and its files have the checksum {parameters['checksum']}.\n"
+        "\nCaution: a language model can repeat its training texts word for word.\n"
+        "\nTo use the model from the folder that contains it:\n\n" + "".join(f"    {line}\n" for line in lines)
+    )
+    (folder / "README.md").write_text(f"# A fine-tuned language model\n{text}", encoding="utf-8")
     return text.rstrip()
 
 

@@ -63,7 +63,7 @@ def _model_options[F: Callable[..., Any]](command: F) -> F:
 )
 @_model_options
 def predict(run: Path, data: Path, output: Path | None, threshold: float | None, **options: Any) -> None:
-    """Predict for the table or the images in DATA with the result of RUN.
+    """Predict for the table, the images or the prompts in DATA with the result of RUN.
 
     RUN is the output folder of a run, an archive of `metisfl export`, or a model's file. The command uses the run's own
     copy of its code and reading options. It executes that code, so only use runs that you trust.
@@ -102,8 +102,9 @@ def evaluate(
 ) -> None:
     """Score the result of RUN on DATA, with 95 % intervals, beside a baseline that always gives the same answer.
 
-    DATA is a table with the target column, or a folder with a subfolder of images for each class. It should contain
-    nothing that the run has trained on. Rows that do not meet spec.where, or have no target, are left out.
+    DATA is a table with the target column, a folder with a subfolder of images for each class, or a file of
+    conversations. It should contain nothing that the run has trained on. Rows that do not meet spec.where, or have no
+    target, are left out. A language model gets no intervals, and its baseline is its base model.
 
     RUN is the output folder of a run, an archive of `metisfl export`, or a model's file. The command uses the run's own
     copy of its code and reading options. It executes that code, so only use runs that you trust.

@@ -17,8 +17,9 @@ from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.given_data import GivenData, GivenPath
 from metisfl_driver.prediction.models import Batch, Description, Scoring
 from metisfl_driver.prediction.output import collect, with_labels, write_csv, write_lines
-from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
+from metisfl_driver.prediction.scores import Scores, score_classes, score_conversations, score_numbers
 from metisfl_driver.prediction.validating import Answered, answered, validation_of_file
+from metisfl_learner.prediction import Score
 
 _PROGRESS_SECONDS = 2.0
 
@@ -81,6 +82,10 @@ class Answers:
         by = list(dict.fromkeys([by] if isinstance(by, str) else by))
         if (by or importance) and not self.model.features:
             raise PredictionError("subgroups and the importance of inputs need a model of a table")
+        if self.model.writes_texts:
+            with closing(self._batches(data, threshold, labelled=True)) as batches:
+                scored = [Score(*row) for batch in batches for row in batch.outputs.tolist()]
+            return replace(score_conversations(scored, self.notify), held_out=held_out)
         answers = self._answered(data, threshold, Scoring(by))
         scores = score_classes(answers, classes) if classes else score_numbers(answers)
         scores = replace(scores, validation=validation_of_file(answers, self.model))
@@ -121,7 +126,8 @@ class Answers:
         if threshold is not None and not 0 <= threshold <= 1:
             raise PredictionError(f"the threshold is {threshold:g}; it must be a probability from 0 to 1")
         if threshold is not None and len(classes) != 2:
-            predicts = f"has {len(classes)}" if classes else "predicts numbers"
+            without_classes = "writes texts" if self.model.writes_texts else "predicts numbers"
+            predicts = f"has {len(classes)}" if classes else without_classes
             raise PredictionError(f"a threshold needs a model with two classes, and this one {predicts}")
         count = 0
         for batch in self.batches(data, labelled=labelled, scoring=scoring):

@@ -1,8 +1,9 @@
 """Turns a caller's data into objects that mean the same in another process and in another working folder."""
 
+import json
 import os
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from pathlib import Path
@@ -56,9 +57,9 @@ class Examples:
 
 @dataclass(frozen=True)
 class Texts:
-    """Texts from memory, for a predictor with a tokenizer."""
+    """Texts from memory, for a predictor with a tokenizer. A language model also takes conversations."""
 
-    texts: Sequence[str]
+    texts: Sequence[Any]
 
 
 type GivenData = "GivenPath | list[GivenPath] | Sheet | Examples | Texts | None"
@@ -103,6 +104,22 @@ def given_texts(data: Any, inputs: Mapping[str, Mapping[str, Any]], *, has_token
     if len(inputs) > 1:
         raise PredictionError(f"this model reads the columns {listed(map(repr, inputs))}, so pass records with these")
     return _examples_of([{columns[0]: text} for text in data], "the list of texts")
+
+
+def given_conversations(data: Any) -> GivenData:
+    """Convert the data for a language model: a path, or else prompts, records or lists of messages."""
+    if isinstance(data, str) and not os.path.exists(data):  # noqa: PTH110 - Path raises for a long text
+        raise PredictionError(f"there is no file {data[:200]!r}; to answer one prompt, pass it in a list")
+    if _is_of_pandas(data, "DataFrame"):
+        return Texts(json.loads(data.to_json(orient="records")))
+    items = [data] if isinstance(data, Mapping) else data
+    if isinstance(items, str) or not isinstance(items, Iterable):
+        return given_data(data)
+    items = list(items)
+    if any(isinstance(each, os.PathLike) for each in items):
+        return given_data(items)
+    is_one_conversation = all(isinstance(each, Mapping) and "role" in each for each in items)
+    return Texts([items] if is_one_conversation else items)
 
 
 def paths_of(data: GivenData) -> list[Path]:

@@ -19,7 +19,7 @@ import numpy as np
 from metisfl.display.formatting import printable
 from metisfl_driver.prediction import PredictionError, PredictionWarning
 from metisfl_driver.prediction.answers import Answers, Predictions
-from metisfl_driver.prediction.given_data import GivenData, given_data, given_texts, paths_of
+from metisfl_driver.prediction.given_data import GivenData, given_conversations, given_data, given_texts, paths_of
 from metisfl_driver.prediction.models import Description, ModelRequest, opened_request, prediction_headings
 from metisfl_driver.prediction.process import Launch, Listener, ModelProcess, SharedProcess, load_here
 from metisfl_driver.prediction.scores import Scores
@@ -114,14 +114,15 @@ class LoadedModel:
         - `data`: what `metisfl.predict` takes. For a table, it can also be one record, a list of records or a pandas
           Series. A record maps the names of columns to their values, with None for a missing one. Each record, and each
           row of a DataFrame, gets one answer, even if it has no value. A model whose only input is a text also takes a
-          list or a Series of texts. A lone string is always a path.
+          list or a Series of texts. A language model takes a list of prompts or of conversations. A lone string is
+          always a path.
         - `threshold`: as in `metisfl.predict`.
         """
         if isinstance(data, Sized) and not isinstance(data, str | Mapping) and len(data) == 0:
             headings = [self._description.noun, *prediction_headings(self._description.classes)]
             return Predictions(0, {heading: np.empty(0) for heading in headings})
         texts = given_texts(data, self.inputs, has_tokenizer=self._description.has_tokenizer)
-        given = texts or given_data(data, keeps_rows=True)
+        given = self._given(data) if self._description.writes_texts or not texts else texts
         notes: list[str] = []
         with self._answers(given, notes) as answers:
             predictions = answers.predict(given, None, threshold, original=data)
@@ -132,7 +133,7 @@ class LoadedModel:
         self, data: Any, *, threshold: float | None = None, by: Sequence[str] = (), importance: bool = False
     ) -> Scores:
         """Score the model on labelled data, as `metisfl.evaluate` does. Raises PredictionError."""
-        given = given_data(data, keeps_rows=True)
+        given = self._given(data)
         notes = list(self._metric_notes)
         with self._answers(given, notes) as answers:
             scores = answers.evaluate(given, threshold, by, importance=importance)
@@ -155,6 +156,9 @@ class LoadedModel:
 
     def __reduce__(self) -> Any:
         raise TypeError("a LoadedModel cannot be pickled; call metisfl.load in each process")
+
+    def _given(self, data: Any) -> GivenData:
+        return given_conversations(data) if self._description.writes_texts else given_data(data, keeps_rows=True)
 
     @contextmanager
     def _answers(self, data: GivenData, notes: list[str]) -> Iterator[Answers]:

@@ -97,6 +97,8 @@ def take_text(file: IO[bytes]) -> str:
 
 
 def encode_batch(batch: Batch) -> dict[str, Any]:
+    if batch.outputs.dtype == object:
+        return {"identifiers": batch.identifiers, "texts": batch.outputs.tolist()}
     return {
         "identifiers": batch.identifiers,
         "outputs": base64.b64encode(batch.outputs.tobytes()).decode(),
@@ -107,6 +109,8 @@ def encode_batch(batch: Batch) -> dict[str, Any]:
 
 
 def decode_batch(fields: Mapping[str, Any]) -> Batch:
+    if "texts" in fields:
+        return Batch(fields["identifiers"], np.array(list(map(str, fields["texts"])), object))
     outputs = np.frombuffer(base64.b64decode(fields["outputs"]), "float32" if fields["isFloat32"] else "float64")
     targets = None if fields["targets"] is None else np.array(fields["targets"])
     return Batch(fields["identifiers"], outputs.reshape(fields["shape"]), targets)

@@ -37,7 +37,7 @@ from metisfl_driver.prediction.missing_inputs import complete_columns
 from metisfl_driver.prediction.reads import FileReads
 from metisfl_driver.prediction.stored import StoredResult, open_result, warn_of_global_model
 from metisfl_learner.learner import Learner
-from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
+from metisfl_learner.prediction import NewExample, Predictor, TextPredictor, TrainedModel
 from metisfl_learner.user_code.loading import EntrypointError, load_class
 from metisfl_learner.user_code.table_request import options_in_code
 from metisfl_reader.options import PREFIX, YES_NO_PAIRS, respelling
@@ -114,6 +114,8 @@ class Description:
     """The columns that are the model's inputs, which may be derived from those that it reads."""
 
     min_count: int = MIN_COUNT
+    writes_texts: bool = False
+    """Whether this is a language model."""
 
 
 PERSON = "\nperson"
@@ -142,8 +144,9 @@ class Batch:
     identifiers: Mapping[str, Sequence[Any]]
     """The columns that identify the examples. The first is "row" or "example"."""
 
-    outputs: NDArray[np.floating[Any]]
-    """Probabilities of shape (examples, classes), or numbers of shape (examples,)."""
+    outputs: NDArray[Any]
+    """Probabilities of shape (examples, classes), or numbers of shape (examples,). A language model has its texts as
+    objects of shape (examples,), or for an evaluation a row with each example's `Score`."""
 
     targets: NDArray[Any] | None = None
     """For an evaluation: the index of each example's class, or its number."""
@@ -327,6 +330,26 @@ class ExampleModel:
         return float(example.target)
 
 
+@dataclass(frozen=True)
+class LanguageModel(ExampleModel):
+    """A model that answers prompts. Each example is a batch, because a single answer can take seconds."""
+
+    score: Callable[[Any], Sequence[float]]
+
+    @property
+    def description(self) -> Description:
+        return replace(super().description, writes_texts=True)
+
+    def batches(self, data: GivenData, *, labelled: bool, scoring: Scoring | None = None) -> Iterator[Batch]:
+        for name, given, _ in self._examples(data, labelled=False):
+            try:
+                with explained("the predictor"):
+                    output = self.score(given) if labelled else self.predict(given)
+            except PredictionError as error:
+                raise PredictionError(f"{name}: {error}") from error
+            yield Batch({"example": [name]}, np.array([output], np.float64 if labelled else object))
+
+
 Model = TableModel | ExampleModel
 
 
@@ -352,11 +375,14 @@ def load_model(request: ModelRequest, reads: FileReads) -> Iterator[Model]:
     is_kept = bool(result.settings.code.files) and not request.is_current
     with _code_of(result, trained.parameters, reads, is_kept=is_kept) as of_run, reads.applied():
         trained = replace(trained, parameters={**of_run, **parameters})
-        learner_class, predictor = _create_predictor(result, trained, is_kept=is_kept)
+        learner_class, predictor = _create_predictor(result, trained, reads, is_kept=is_kept)
         if predictor.classes is not None:
             trained = replace(trained, classes=[str(name) for name in predictor.classes])
         held_out = result.provenance.held_out_metrics
         source = Source(learner_class, trained, predictor)
+        if isinstance(predictor, TextPredictor) and predictor.read is not None:
+            yield LanguageModel((), predictor.read, predictor.predict, held_out, notify, source, predictor.score)
+            return
         if predictor.read is not None:
             yield ExampleModel(trained.classes, predictor.read, predictor.predict, held_out, notify, source)
             return
@@ -438,7 +464,9 @@ def _code_of(
         yield with_kept_paths(parameters, result.settings, copy)
 
 
-def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: bool) -> tuple[type[Learner], Predictor]:
+def _create_predictor(
+    result: StoredResult, trained: TrainedModel, reads: FileReads, *, is_kept: bool
+) -> tuple[type[Learner], Predictor]:
     """Import the learner's class, and let it build the model. Raises PredictionError."""
     advice = "\nThis is the run's copy of the code. To use the project as it is today, add --current-code"
     if given_class.is_entrypoint(result.settings.entrypoint):
@@ -449,6 +477,8 @@ def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: b
             learner_class = load_class(result.settings.entrypoint, where)
         except EntrypointError as error:
             raise PredictionError(str(error)) from error
+        if learner_class._tunes_language_model and "base" in trained.parameters:
+            reads.expected.add(Path(trained.parameters["base"]).resolve())  # The predictor verifies its checksum.
         with explained("create_predictor()"):
             predictor = learner_class.create_predictor(trained)
     except PredictionError as error:

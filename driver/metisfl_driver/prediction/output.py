@@ -79,9 +79,11 @@ def write_lines(batches: Iterable[Batch], classes: Sequence[str], stream: TextIO
             pairs = zip(batch.predicted, batch.outputs, strict=True)
             texts = [f"{classes[index]} with probability {output[index]:.2f}" for index, output in pairs]
         else:
-            texts = [f"{output:.6g}" for output in batch.outputs]
+            texts = [output if isinstance(output, str) else f"{output:.6g}" for output in batch.outputs]
         for name, text in zip(names, texts, strict=True):
-            stream.write(printable(f"{prefix}{name}: {text}") + "\n")
+            # The further lines of a language model's answer are indented.
+            first, *further = text.expandtabs(4).split("\n") if batch.outputs.dtype == object else [text]
+            stream.write("\n    ".join(map(printable, [f"{prefix}{name}: {first}", *further])) + "\n")
         count += len(names)
     return count
 

@@ -1,5 +1,6 @@
 """Scores predictions against the true answers, beside a model that ignores its inputs. Pure."""
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -15,7 +16,9 @@ from metisfl.metrics.pooled import values_of
 from metisfl.text import number, plural
 from metisfl_analyses.presenting import table
 from metisfl_driver.display.analyses import block_lines
+from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_learner.pooling import PooledMetrics
+from metisfl_learner.prediction import Score
 from metisfl_reports.validation.view import cell, row_blocks
 
 if TYPE_CHECKING:
@@ -32,10 +35,12 @@ class Scores:
     metrics: dict[str, float]
     """For a classifier: `accuracy`, `precision`, `recall`, `f1`, `log_loss`, and with up to 32 classes `auc`. Of two
     classes, the second is the positive one. Of more, the metrics are unweighted means over the classes. For a
-    regression: `rmse`, `mae` and `r2`. A metric that the examples do not determine is left out."""
+    regression: `rmse`, `mae` and `r2`. For a language model: `loss` and `perplexity`, over the tokens of all answers. A
+    metric that the examples do not determine is left out."""
 
     baseline: TrivialBaseline
-    """The `metric`, `value` and `method` of always giving the most frequent class or the mean of these examples."""
+    """The `metric`, `value` and `method` of always giving the most frequent class or the mean of these examples. For a
+    language model, it is the loss of its base model."""
 
     classes: Sequence[str] = ()
     held_out: Mapping[str, float] = field(default_factory=dict)
@@ -107,6 +112,22 @@ class Scores:
         for block in (*row_blocks("subgroup", self.validation.subgroups, None), *table(["input", title], losses)):
             if lines := block_lines(block):
                 yield from ["", *lines]
+
+
+def score_conversations(scores: Sequence[Score], notify: Notify) -> Scores:
+    """Return the loss of all answers' tokens, beside that of the base model. Raises PredictionError without any."""
+    if cut := sum(score.is_cut for score in scores):
+        notify(f"note: cut {plural(int(cut), 'conversation')} as in training; -p maxLength=TOKENS sets the length")
+    scored = [score for score in scores if score.tokens]
+    if not scored:
+        raise PredictionError("the data has no conversation with an answer to score")
+    if left_out := len(scores) - len(scored):
+        notify(f"note: left out {plural(left_out, 'conversation')} without an answer to score")
+    tokens = sum(score.tokens for score in scored)
+    loss = sum(score.loss for score in scored) / tokens
+    base_loss = sum(score.base_loss for score in scored) / tokens
+    baseline = TrivialBaseline(metric="loss", value=base_loss, method="the base model without the adapter")
+    return Scores(len(scored), {"loss": loss, "perplexity": math.exp(loss)}, baseline)
 
 
 def score_numbers(answers: Answered) -> Scores:
