@@ -207,8 +207,7 @@ def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_pro
             with rare_collections():
                 model = stack.enter_context(load_model(request, reads))
             yield Answers(model.description, model.batches, notify)
-        if "triton" not in sys.modules:  # It would print a long list of leaked objects. PEFT imports it.
-            skip_collections_at_exit()
+        skip_collections_at_exit()
         return
 
     # Confined code must not add lines to the predictions on standard output.
