@@ -182,6 +182,14 @@ class RunFaults:
     @property
     def warnings(self) -> list[str]:
         """The lines that a command prints before it uses the result."""
+        return [f"warning: {text}" for text in self._texts]
+
+    @property
+    def sentences(self) -> list[str]:
+        """The same for a document that is passed on without the run."""
+        return [f"{text[0].upper()}{text[1:]}." for text in self._texts]
+
+    @property
+    def _texts(self) -> list[str]:
         stopped = f"the result may be wrong, because the run has stopped with the fault {self.stopped_by}"
-        texts = [stopped if self.stopped_by else "", self.caveat]
-        return [f"warning: {text}" for text in texts if text]
+        return [text for text in (stopped if self.stopped_by else "", self.caveat) if text]

@@ -19,6 +19,7 @@ from metisfl.api.documents import ValidationDocument, _Document
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.views import ResultView
 from metisfl.disclosure.counts import ROUNDING
+from metisfl.faults import RunFaults
 from metisfl.spec.table import TableSpec
 from metisfl_reports.publication.corrections import corrected
 from metisfl_reports.publication.fields import with_rounded_numbers
@@ -67,10 +68,12 @@ def publication_of(
     statistics: StatisticsDocument | None = None,
     expected: Sequence[str] = (),
     validations: Sequence[ValidationDocument] = (),
+    *,
+    faults: RunFaults | None = None,
 ) -> Publication:
     """Return the results for publication, with all estimates rounded unless `minCount` is 1.
 
-    `expected`: the names of all analyses of the study.
+    `expected`: the names of all analyses of the study. The notes begin with the run's `faults`.
 
     Raises NoPublicationError, and TypeError for a number whose field declares no kind.
     """
@@ -127,7 +130,7 @@ def publication_of(
         left_out=list(left_out),
         similar_rows=list(findings(built_in_results, min_count)),
         checks=list(checks(built_in_results, least_shown)),
-        notes=notes,
+        notes=[*faults.sentences, *notes] if faults else notes,
         analysis_views=views_of(public.root) | validation_views(validations),
         validations=validations,
     )

@@ -128,6 +128,8 @@ def export(context: click.Context, /, files: tuple[Path, ...], **options: Any) -
                 instructions = _export_predictor(request, result, staging)
             else:
                 instructions = _export_learner(request, result, federation, staging)
+            if result.fault_warnings:  # Whoever gets the folder has not seen this command's output.
+                (staging / "WARNING.txt").write_text("\n".join([*result.fault_warnings, ""]), encoding="utf-8")
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     except PredictionError as error:

@@ -249,7 +249,8 @@ class Delivery:
         await _write_text(target, "results.json", results.to_json(indent=2))
         # An unfinished study can continue with other analyses, and its earlier files could not be deleted.
         if all(entry.name in results.root for entry in analyses):
-            files = await asyncio.to_thread(lambda: publication_files(publication_of(results)))
+            faults = await self._store_thread.run(lambda store: store.faults.read())
+            files = await asyncio.to_thread(lambda: publication_files(publication_of(results, faults=faults)))
             for name, text in files.items():
                 await _write_text(target, f"publication/{name}", text)
 

@@ -92,7 +92,9 @@ class Run:
         statistics = None
         with suppress(NoStatisticsError):
             statistics = self.statistics()
-        return publication_of(analyses, statistics, expected) if analyses.root or statistics else None
+        if not (analyses.root or statistics):
+            return None
+        return publication_of(analyses, statistics, expected, faults=self.faults())
 
     # ---- models and code
 

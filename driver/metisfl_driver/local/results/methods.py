@@ -19,7 +19,7 @@ def methods_text(record: RunRecord) -> str:
     table = record.federation.spec.table
     planned = (table and table.subgroups) or []
     sentences = [*_training(record), *(text for each in validations for text in _examples(each, planned))]
-    return " ".join([*sentences, *_statistics(validations)]) + "\n" if validations else ""
+    return " ".join([*sentences, *_statistics(validations), *record.faults.sentences]) + "\n" if validations else ""
 
 
 def _training(record: RunRecord) -> Iterator[str]:

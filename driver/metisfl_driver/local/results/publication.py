@@ -17,7 +17,7 @@ def publication_of_run(record: RunRecord) -> Publication:
     A publication is passed on without the run, so it repeats the warnings that put all of its numbers in doubt.
     """
     expected = [entry.name for entry in record.federation.spec.analyses or ()]
-    publication = publication_of(record.analyses, record.statistics, expected, record.validations)
+    publication = publication_of(record.analyses, record.statistics, expected, record.validations, faults=record.faults)
     reasons = (WarningReason.MOCK_RUN, WarningReason.STATISTICS_INCOMPLETE, WarningReason.DISCLOSURE_NOT_CHECKED)
     warnings = [f"{warning.reason}: {warning.message}." for warning in record.warnings if warning.reason in reasons]
     return publication.model_copy(update={"notes": [*warnings, *publication.notes], "methods": methods_text(record)})
