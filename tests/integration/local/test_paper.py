@@ -15,7 +15,9 @@ from sklearn.metrics import roc_auc_score
 import metisfl
 from metisfl.api.documents import WarningDocument
 from metisfl_driver.local.results.methods import methods_text
+from metisfl_driver.local.results.publication import publication_of_run
 from metisfl_driver.local.results.record import read_record
+from metisfl_reports.result_files.publication import publication_files
 from tests.support import commands
 
 SITES = ("north", "south", "west")
@@ -95,6 +97,13 @@ def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_
     methods = methods_text(record.model_copy(update={"warnings": [warning]}))
     assert "The sites trained locally" in methods
     assert "gradients" not in methods
+
+    changed["spec"]["accept"] = ["UnitsDiffer"]
+    faulty = record.model_copy(update={"federation_yaml": yaml.safe_dump(changed)})
+    files = publication_files(publication_of_run(faulty))
+    for name in ("index.html", "methods.txt"):
+        assert "The result may be wrong, because the run went on despite UnitsDiffer." in files[name]
+        assert "may be wrong" not in (paper / name).read_text()
 
 
 def test_each_site_is_left_out_in_turn_and_compare_gives_the_same_table(command, tmp_path):

@@ -318,3 +318,13 @@ def test_a_predictor_is_exported_without_the_project_or_its_data(patients):
         np.testing.assert_allclose(read_inputs(folder, "new.csv"), inputs(patients), atol=1e-6)
         assert Path(folder, "code/learner.py").read_text() == code
     assert "there is no best version" in command("model", "export", "run.tar", "--version", "best").stderr
+
+
+def test_an_exported_model_names_the_faults_of_its_run(patients):
+    project()
+    train(network(2), table=TABLE)
+    command("model", "export", "run", "-o", "clean")
+    Path("run/federation.yaml").write_text(json.dumps(federation(table=TABLE, accept=["UnitsDiffer"])))
+    command("model", "export", "run", "-o", "faulty")
+    assert "the run went on despite UnitsDiffer" in Path("faulty/WARNING.txt").read_text()
+    assert not Path("clean/WARNING.txt").exists()
