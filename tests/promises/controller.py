@@ -9,6 +9,7 @@ import grpc
 import grpc.aio
 from google.protobuf.json_format import MessageToDict, ParseDict
 
+from metisfl import __version__
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.secure_aggregation.errors import SecureAggregationError
@@ -98,7 +99,8 @@ class _Controller:
                 return sent
 
     def _response(self):
-        response = ParseDict(self._terms, pb.JoinResponse(capabilities=pb.Capability.values()))
+        usual = pb.JoinResponse(software_version=__version__, capabilities=pb.Capability.values())
+        response = ParseDict(self._terms, usual)
         response.lease.CopyFrom(pb.Lease(id="lease", seconds=600, heartbeat_seconds=60))
         if response.HasField("encryption"):
             response.encryption.key_fingerprint = self._key_fingerprint
