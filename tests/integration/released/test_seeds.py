@@ -10,6 +10,7 @@ from tests.integration.released.intended_changes import assert_intended
 from tests.integration.released.machine import Machine
 from tests.integration.released.projects import PROJECTS
 from tests.integration.released.release import LAST, ROOT, unpacked
+from tests.integration.released.rotating import each_of
 
 pytestmark = pytest.mark.usefixtures("preloaded_torch")
 
@@ -39,8 +40,7 @@ def test_an_example_gives_the_same_model(name, release_of, tmp_path):
     assert_same_bytes(name, tmp_path, release_of(LAST), *JOBS[name], "--set=protocol.synchronous.quorumPercent=100")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", PROJECTS)
+@pytest.mark.parametrize("name", each_of(PROJECTS))
 def test_a_project_of_the_release_gives_the_same_model(name, release_of, tmp_path):
     folder = unpacked(ARCHIVES[LAST], tmp_path, f"projects/{name}")
     assert_same_bytes(name, folder, release_of(LAST), "run", "--set=termination.maxRounds=12")

@@ -7,9 +7,9 @@ import pytest
 
 from metisfl_learner import script
 from tests.conformance.rounds import context
+from tests.integration.script.in_processes import HERE, TWO_RANKS, federate
+from tests.integration.script.in_thread import federate as federate_in_thread
 from tests.integration.script.started_scripts import task
-from tests.integration.script.test_script_frameworks import HERE, TWO_RANKS, federate
-from tests.integration.script.test_script_keeping import federate as federate_in_thread
 from tests.support.script_threads import scripts
 
 torch = pytest.importorskip("torch")

@@ -16,7 +16,9 @@ from metisfl.display.caveats import (
     mean_caveats,
     pooling_caveats,
     text_caveats,
+    token_caveats,
 )
+from metisfl.metrics.tokens import UNKNOWN
 from metisfl.sites.comparison import Comparison
 from metisfl.spec import FederationSpec
 from metisfl.spec.status import MAX_NAMED_MODELS, FederationStatus
@@ -66,8 +68,10 @@ CASES = {
     CaveatKind.MEAN_OF_SITES: (result(4), "own values, not pooled over all examples"),
     CaveatKind.MEAN_OF_EVALUATORS: (result(4), "evaluators have no masks"),
     CaveatKind.MISCOUNTED_EVENTS: (result(4), "scores are far too low"),
+    CaveatKind.WEIGHTED_BY_EXAMPLES: (result(4), "not the mean over all held-out tokens"),
 }
 MEANS = {CaveatKind.MEAN_OF_SITES: MetricSource.LEARNERS, CaveatKind.MEAN_OF_EVALUATORS: MetricSource.EVALUATORS}
+ABOUT_OTHER_SITES = {CaveatKind.FEWER_EXAMPLES, CaveatKind.MISCOUNTED_EVENTS, CaveatKind.WEIGHTED_BY_EXAMPLES, *MEANS}
 ACCEPTED = {CaveatKind.ACCEPTED_FAULTS: ["UnitsDiffer"]}
 TABLES = {CaveatKind.RARE_WORDS: TableSpec.model_validate({"columns": [{"name": "note", "type": "Text"}], "text": {}})}
 POOLING = FederationSpec.model_validate(
@@ -127,6 +131,8 @@ def test_every_display_says_a_caveat_once(displays, kind, is_stated):
         caveats += pooling_caveats(POOLING)
     if kind is CaveatKind.MISCOUNTED_EVENTS:
         caveats += event_caveats(Mock(miscounted_events=lambda: (60, 12)))
+    if kind is CaveatKind.WEIGHTED_BY_EXAMPLES:
+        caveats += token_caveats([SimpleNamespace(name="loss", tokens=UNKNOWN)], [])
     if kind in MEANS:
         caveats += mean_caveats({"auc", "recall"}, "this study has no masks", MEANS[kind])
     assert [caveat.kind for caveat in caveats] == [kind]
@@ -137,6 +143,7 @@ def test_every_display_says_a_caveat_once(displays, kind, is_stated):
         *MEANS,
         CaveatKind.POOLED_VALUES,
         CaveatKind.MISCOUNTED_EVENTS,
+        CaveatKind.WEIGHTED_BY_EXAMPLES,
     }
 
     shown = displays(run_with(fields | {"caveats": caveats if is_stated else None}))
@@ -148,10 +155,7 @@ def test_every_display_passes_on_a_caveat_of_a_later_release(displays):
     assert [name for name, text in shown.items() if "something new" not in text] == []
 
 
-@pytest.mark.parametrize(
-    "kind",
-    [kind for kind in CaveatKind if kind not in (CaveatKind.FEWER_EXAMPLES, CaveatKind.MISCOUNTED_EVENTS, *MEANS)],
-)
+@pytest.mark.parametrize("kind", [kind for kind in CaveatKind if kind not in ABOUT_OTHER_SITES])
 def test_a_site_says_the_caveats_that_reveal_nothing_of_other_sites(kind):
     fields, words = CASES[kind]
     document = run_with(fields).document
