@@ -43,6 +43,7 @@ SPECS: dict[str, dict[str, Any]] = {
 }
 RECONCILE = """
 import sys
+from unittest.mock import Mock
 import metisfl_operator
 from kubernetes import config
 from metisfl_operator.api_server.kube import KubeClient
@@ -53,7 +54,7 @@ folder, kubeconfig, namespace, *names = sys.argv[1:]
 assert metisfl_operator.__file__.startswith(folder)
 kube = KubeClient.over(config.new_client_from_config(kubeconfig))
 for name in names:
-    Reconciler(kube, None, Settings("controller:old", "learner:old")).reconcile(namespace, name)
+    Reconciler(kube, Mock(), Settings("controller:old", "learner:old")).reconcile(namespace, name)
 """
 """This program runs with a release's code, so it imports the modules of that release."""
 

@@ -179,6 +179,7 @@ SPECS = {
     "custom": {
         "learner": {"entrypoint": "mod:Class", "sourceRef": {"name": "code"}},
         "aggregation": {"deterministic": True},
+        "privacy": {"secureAggregation": {"type": "None"}},
         "controller": {"protectFromEviction": True, "securityContext": {"runAsUser": 7}},
         "learnerGroups": [
             {"name": "a", "storage": {"size": "1Gi"}},
