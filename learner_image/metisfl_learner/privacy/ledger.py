@@ -16,10 +16,10 @@ from typing import Any
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
-from metisfl import logs
+from metisfl import __version__, logs
 from metisfl.metrics.validation import MOMENTS
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.earlier_studies import CONSENT_FIELD
+from metisfl.sites.earlier_studies import CONSENT_FIELD, RELEASE_FIELD
 from metisfl.sites.ledger import LedgerError, LedgerFile, open_ledger, read_ledger
 from metisfl.wire.layout import Buffer
 from metisfl.wire.masked_metrics import MetricsQuestion
@@ -62,6 +62,7 @@ class SiteChoices:
             fields["confinement"] = self.confinement
         if self.allows_plain_updates is not None:
             fields[CONSENT_FIELD] = self.allows_plain_updates
+            fields[RELEASE_FIELD] = __version__
         if self.parameters:
             fields["ownParameters"] = {
                 name: _without_secrets(name, value) for name, value in sorted(self.parameters.items())

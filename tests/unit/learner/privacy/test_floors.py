@@ -199,6 +199,14 @@ async def test_only_a_study_that_an_earlier_release_has_joined_has_no_floors(joi
             join(study, **earlier)
 
 
+async def test_the_ledger_says_which_studies_began_with_release_0_11(tmp_path):
+    open_ledger(tmp_path).append("terms", {"federationUid": "one", "allowsPlainUpdates": False})
+    ledger = Ledger(tmp_path, site=SiteChoices("a:B", {}, allows_plain_updates=False))
+    for uid in ("one", "two"):
+        await ledger.joined(response(federation_uid=uid))
+    assert EarlierStudies.read(tmp_path) == EarlierStudies({}, frozenset({"one"}))
+
+
 def test_terms_that_are_refused_lift_no_floor(join):
     gate = join(MASKS, earlier_studies=EarlierStudies({"earlier": None}))
     with pytest.raises(FatalError, match="To accept the weaker protection"):
