@@ -1,11 +1,11 @@
-"""Identifies each row of a table by 64 bits: a digest of its person, or else of all its cells.
+"""Identifies each row of a table by 64 bits: a digest of its person, or else of its cells.
 
-A digest depends only on the values: not on the file's format, the order of rows and columns, or what a federation
-declares. It decides which rows are held out, so a change here moves the rows of every run that continues.
+A digest depends only on the values: not on the file's format, the order of rows and columns, or how a federation
+declares them. It decides which rows are held out, so a change here moves the rows of every run that continues.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -44,9 +44,14 @@ _BLOCK_NUMBERS = 65_536
 _SAMPLE_ROWS = 100
 
 
-def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None) -> Digests:
-    """Return the digest of each row's person, or without `person` of all its cells. `converted` has the declared
-    columns, whose numbers need not be parsed again. Raises TableError if a row has no person."""
+def row_digests(
+    sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None, only: Sequence[str] = ()
+) -> Digests:
+    """Return the digest of each row's person, or else of its cells in the columns `only`, or else of all its cells.
+
+    `converted` has the declared columns, whose numbers need not be parsed again. Raises TableError if a row has no
+    person.
+    """
     if person is not None:
         digests = _of_cells(sheet.columns[position(person)], np.float64)
         if not digests.all():
@@ -66,8 +71,13 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
         column *= _of_words(pa.array([headings[index]]))[0] | np.uint64(1)
         return column
 
-    # R and pandas write the numbers of rows without a heading. They change when rows are removed.
-    hashed_columns = [index for index, heading in enumerate(headings) if not _ROW_NUMBERS.fullmatch(heading)]
+    hashed_columns = []
+    for name in only:
+        with suppress(TableError):  # An optional column that the file lacks adds nothing, like an empty one.
+            hashed_columns.append(position(name))
+    if not only:
+        # R and pandas write the numbers of rows without a heading. They change when rows are removed.
+        hashed_columns = [index for index, heading in enumerate(headings) if not _ROW_NUMBERS.fullmatch(heading)]
     digests = np.zeros(len(sheet.rows), np.uint64)
     for column in in_threads(hash_column, hashed_columns, len(sheet.rows)):
         digests += column
@@ -75,11 +85,31 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
 
 
 def row_and_person_digests(
-    sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None
+    sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None, only: Sequence[str] = ()
 ) -> Digests:
-    """Return the digests of all cells, with shape (1, rows). With `person`, those of the persons follow, and the shape
-    is (2, rows)."""
-    return np.stack([row_digests(sheet, converted, position, column) for column in dict.fromkeys([None, person])])
+    """Return the digests of all cells, with shape (1, rows). With `person` or `only`, their `row_digests` follow, and
+    the shape is (2, rows)."""
+    digests = [row_digests(sheet, converted, position, None)]
+    if person is not None or only:
+        digests.append(row_digests(sheet, converted, position, person, only))
+    return np.stack(digests)
+
+
+def value_digests(columns: Columns, names: Iterable[str], rows: int) -> Digests:
+    """Return the digest of each row's converted values in the columns `names`.
+
+    Unlike `row_digests`, it does not depend on how a file spells them, but on the order of a category's values.
+    """
+
+    def hash_column(name: str) -> Digests:
+        values = columns[name]
+        if values.dtype.hasobject:
+            column = _of_words(pa.array(values, pa.large_string()))
+        else:
+            column = _of_numbers(values, np.float32)
+        return column * (_of_words(pa.array([name]))[0] | np.uint64(1))
+
+    return sum(in_threads(hash_column, names, rows), np.zeros(rows, np.uint64))
 
 
 def cell_digests(cells: Cells) -> Digests:

@@ -324,6 +324,12 @@ spec:
                     type: string
                     description: Name of a column that identifies the person of each row. Do not list it in columns. A person's
                       rows are held out together, even after they were edited. The column's values never leave the site.
+                  copiesTogether:
+                    type: boolean
+                    description: If true, only the declared columns decide whether a row is held out, and rows that agree
+                      in them stay on one side. Do not set it if the columns have so few values that rows agree by chance.
+                      Otherwise, all cells of a row decide, and its copies can be on both sides. With person or time, these
+                      decide instead.
                   subgroups:
                     items:
                       maxLength: 100
@@ -3197,6 +3203,8 @@ spec:
               message: table.analysedRows requires spec.analyses
             - rule: '!(has(self.table) && has(self.table.time)) || !has(self.analyses)'
               message: table.time cannot be combined with spec.analyses; choose the rows of a period with where
+            - rule: '!(has(self.table) && has(self.table.copiesTogether)) || !has(self.analyses)'
+              message: table.copiesTogether cannot be combined with spec.analyses
             - rule: '!(has(self.table) && has(self.table.text)) || !has(self.analyses)'
               message: table.text cannot be combined with spec.analyses
             - rule: '!(has(self.derived) || has(self.where)) || has(self.table)'

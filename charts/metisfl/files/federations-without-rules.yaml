@@ -319,6 +319,12 @@ spec:
                     type: string
                     description: Name of a column that identifies the person of each row. Do not list it in columns. A person's
                       rows are held out together, even after they were edited. The column's values never leave the site.
+                  copiesTogether:
+                    type: boolean
+                    description: If true, only the declared columns decide whether a row is held out, and rows that agree
+                      in them stay on one side. Do not set it if the columns have so few values that rows agree by chance.
+                      Otherwise, all cells of a row decide, and its copies can be on both sides. With person or time, these
+                      decide instead.
                   subgroups:
                     items:
                       maxLength: 100

@@ -9,6 +9,7 @@ import click
 
 from metisfl.spec.table import comparable
 from metisfl.text import listed
+from metisfl_cli.projects.copies import with_rule_from_declaration
 from metisfl_cli.projects.division import Division
 from metisfl_cli.projects.private import Form, items_of
 from metisfl_cli.projects.site_tables import Json, SiteTables
@@ -94,6 +95,7 @@ def declare_for_sites(
     columns = [each if comparable(each["name"]) in in_all_files else each | {"optional": True} for each in columns]
     table = {"columns": columns, "target": target} | ({"person": person} if person else {})
     check_draft(table, str(to))
+    table = with_rule_from_declaration(table, sum(rows for _, rows in found))
     click.echo(f"categories: {listed((each['name'] for each in columns if 'values' in each), 30) or 'none'}")
     lowest = next(column.get("min", "-1") for column in columns if column["name"] == target)
     division = Division(learners, held_out=0.2, min_count=0)

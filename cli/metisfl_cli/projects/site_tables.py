@@ -19,6 +19,7 @@ from metisfl.spec.table import ColumnType, DatePart, TableSpec, comparable
 from metisfl.tables.date_parts import part_of
 from metisfl.tables.preparation import is_missing
 from metisfl.text import listed
+from metisfl_cli.projects.copies import with_rule_from_rows
 from metisfl_cli.projects.dates import with_date_parts
 from metisfl_cli.projects.division import Division, choose_division
 from metisfl_cli.projects.held_out import describe_time_split, unnamed_person
@@ -176,7 +177,7 @@ def draft_for_sites(
     counts = [len(each.numbers) for each in rows]
     of_texts = [column["name"] for column in table["columns"] if column["type"] == "Text"]
     texts = [text for each in rows for text in joined_texts(each.columns, of_texts, np.arange(len(each.numbers)))]
-    table = with_listed_numbers(table)
+    table = with_listed_numbers(with_rule_from_rows(table, rows))
     if choices.needs_bounds:
         table = _with_bounds(table, rows)
     return SiteTables(table, found_parameters, counts, division, is_never_negative, time_split, evaluators, texts)

@@ -137,6 +137,8 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
     lines += [
         f"    {key}: {quoted(drafted[key])}" for key in ("target", "person", "minCount", "statistics") if key in drafted
     ]
+    if "copiesTogether" in drafted:
+        lines.append("    copiesTogether: true  # Rows that agree in these columns are held out together.")
     if "missingIndicators" in drafted:
         lines.append("    missingIndicators: true  # A number that is often missing gets an input that says so.")
     if "text" in drafted:

@@ -6,9 +6,9 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
-from metisfl.faults import Fault, check
+from metisfl.faults import Fault, Stop, check
 from metisfl.spec import FederationSpec
-from metisfl.tables.preparation import later_training
+from metisfl.tables.preparation import later_training, splits_copies_otherwise
 from metisfl.wire.model_files import preparation_in
 from metisfl.wire.tensor_files import read_header
 from metisfl_controller.conductor.background import Background
@@ -67,7 +67,7 @@ class InitialModelAdoption:
             for file in files:
                 opened.enter_context(file)
             spec = self.specs.in_effect()
-            if stop := check(Fault.DATE_MOVED_BACK, _date_moved_back(spec, files[0]), spec.accept):
+            if stop := _stop_for_split(spec, files[0]):
                 self._report(m.InitialModelUnusable(stop.message, stop.fault))
                 return
             if is_from_a_federation(spec.initial_model, files[0]):
@@ -91,14 +91,23 @@ class InitialModelAdoption:
         self.delivery.notify()
 
 
-def _date_moved_back(spec: FederationSpec, file: BinaryIO) -> str:
-    """Describe the problem if the spec holds out a period on which the model in `file` was trained; else empty."""
+def _stop_for_split(spec: FederationSpec, file: BinaryIO) -> Stop | None:
+    """Return the stop if the spec holds out rows on which the model in `file` may have been trained."""
     if spec.table is None:
-        return ""
+        return None
     with suppress(ValueError, TypeError):  # A broken file is reported when the model is read.
-        if date := later_training(preparation_in(read_header(file).metadata or {}), spec.table):
-            return (
+        trained = preparation_in(read_header(file).metadata or {})
+        if date := later_training(trained, spec.table):
+            problem = (
                 f"the initial model was trained on rows before {date}, and some of that period is now held out, so the "
                 f"metrics would be too good. Set table.time.heldOutFrom to {date} or later, or remove initialModel"
             )
-    return ""
+            return check(Fault.DATE_MOVED_BACK, problem, spec.accept)
+        if splits_copies_otherwise(trained, spec):
+            was, repair = ("without", "without it") if spec.table.copies_together else ("with", "that sets it to true")
+            problem = (
+                f"the initial model was trained {was} table.copiesTogether, so rows that have trained it may now be "
+                f"held out, and the metrics would be too good. Create a federation {repair}"
+            )
+            return check(Fault.HELD_OUT_EXAMPLES_TRAINED, problem, spec.accept)
+    return None

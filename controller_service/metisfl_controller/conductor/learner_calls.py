@@ -134,6 +134,12 @@ class LearnerCalls:
         if is_model_unusable and not request.only_to_leave:
             self._conductor.registry.refuse(request.group, request.ordinal, "spec.initialModel cannot be used")
 
+        table = self._conductor.federation.spec.table
+        lacks_rule = table and table.copies_together and pb.CAPABILITY_COPIES_TOGETHER not in request.capabilities
+        if lacks_rule and not request.only_to_leave:
+            why = "this learner's release lacks table.copiesTogether: upgrade it, or remove that field from the study"
+            self._conductor.registry.refuse(request.group, request.ordinal, why)
+
         learner = self._connections.join(request)
         if self._conductor.tables.statistics is not None and not request.only_to_leave:
             self._conductor.tables.statistics.splits.joined(learner)

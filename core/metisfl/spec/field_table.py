@@ -107,7 +107,7 @@ ROWS: tuple[Row, ...] = (
     Row("retryRequestedAt", NOTHING, OWN, NEEDS_A_RUN),
     *_rows("initialModel", "from file url sha256 federation version", SECTION, OWN, SIMULATED),
     *_rows("table", "columns target event person scaling statistics minCount", SECTION, INHERITED_WHOLE, SIMULATED),
-    *_rows("table", "time text missingIndicators subgroups", SECTION, INHERITED_WHOLE, SIMULATED),
+    *_rows("table", "time copiesTogether text missingIndicators subgroups", SECTION, INHERITED_WHOLE, SIMULATED),
     Row("table.analysedRows", SECTION, INHERITED_WHOLE, "clients answer no queries; use `metisfl run`"),
     Row("derived", VALUE, INHERITED, SIMULATED),
     Row("where", VALUE, INHERITED, SIMULATED),

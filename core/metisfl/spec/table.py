@@ -347,6 +347,11 @@ class TableSpec(SpecModel):
     """Name of a column that identifies the person of each row. Do not list it in columns. A person's rows are held out
     together, even after they were edited. The column's values never leave the site."""
 
+    copies_together: bool | None = None
+    """If true, only the declared columns decide whether a row is held out, and rows that agree in them stay on one
+    side. Do not set it if the columns have so few values that rows agree by chance. Otherwise, all cells of a row
+    decide, and its copies can be on both sides. With person or time, these decide instead."""
+
     subgroups: Annotated[list[Text], Field(min_length=1, max_length=10)] | None = None
     """Names of categories, such as sex, for whose values the result's metrics are also reported. They may be derived
     or auxiliary, and have up to 50 values in all. An external site's policy must allow this with subgroups."""
@@ -570,6 +575,10 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     require(
         has("table.time").implies(~has("analyses")),
         "table.time cannot be combined with spec.analyses; choose the rows of a period with where",
+    ),
+    require(
+        has("table.copiesTogether").implies(~has("analyses")),
+        "table.copiesTogether cannot be combined with spec.analyses",
     ),
     require(has("table.text").implies(~has("analyses")), "table.text cannot be combined with spec.analyses"),
     require(

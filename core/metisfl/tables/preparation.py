@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 from pydantic import BaseModel, BeforeValidator, ConfigDict, PlainSerializer
 
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
+from metisfl.spec import FederationSpec
 from metisfl.spec.derived import recipe_of, table_from
 from metisfl.spec.table import ColumnSpec, DatePart, Scaling, TableSpec, TextEncoding
 from metisfl.tables.threads import in_threads
@@ -263,6 +264,22 @@ def later_training(trained: str, table: TableSpec) -> str | None:
     if time is None or time.column != table.time.column or time.first_day <= table.time.first_day:
         return None
     return time.held_out_from
+
+
+def splits_copies_otherwise(trained: str, spec: FederationSpec) -> bool:
+    """Return whether a model was trained with another `table.copiesTogether`, so that `spec` would hold out other rows.
+
+    `trained` is the model's preparation as JSON, or empty. Raises ValueError.
+    """
+    if not trained or spec.table is None:
+        return False
+    parameters = [spec.learner.parameters, *(group.parameters for group in spec.learner_groups)]
+    if spec.evaluates_only and not any((each or {}).get("table.evaluateOn") == "heldOut" for each in parameters):
+        return False
+    tables = (Preparation.model_validate_json(trained).table, spec.table)
+    if any(table.person is not None or table.time is not None for table in tables):
+        return False
+    return len({bool(table.copies_together) for table in tables}) > 1
 
 
 def rescaled_columns(one: str, other: str) -> list[str]:

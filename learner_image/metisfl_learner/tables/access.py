@@ -174,7 +174,11 @@ class TableAccess:
             share = self.splitting.of_evaluator(share, source, evaluate_on, log)
         by_position = self.splitting.by_position and spec.person is None and spec.time is None
         own_rows, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
-        split = TableSplit.of(own_rows, spec, share, self.split_key, by_position=by_position)
+        rule = spec
+        if spec.copies_together and self.splitting.by_all_cells:
+            log.info("table.copiesTogether has no effect here, because the site's policy has differentialPrivacy")
+            rule = spec.model_copy(update={"copies_together": None})
+        split = TableSplit.of(own_rows, rule, share, self.split_key, by_position=by_position)
         # The few rows of a site can all be held out by chance. With noise, a row's side must not depend on the others.
         is_by_chance = share.divides and spec.time is None and not len(split.train)
         if is_by_chance and not (self.evaluator or self.clips or self._divided):
@@ -260,7 +264,9 @@ class TableAccess:
         if rows is None:
             recipe = recipe_of(spec)
             digests = row_digests if recipe.is_plain and not self.analyses else row_and_person_digests
-            identify = partial(digests, person=spec.person)
+            by_declared = spec.copies_together and not (self.splitting.by_all_cells or self.analyses)
+            only = [column.name for column in recipe.table.columns] if by_declared else []
+            identify = partial(digests, person=spec.person, only=only)
             read: Callable[..., TableRows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
             rows = read(source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person])
         for reason, message, private in rows.warnings:

@@ -49,13 +49,11 @@ class TableSplit:
         """Divide the rows. `key` is the site's secret, if any. With `by_position`, `train` and `test` are those of
         release 0.2. Raises TableError if no row has a target."""
         assert rows.digests is not None
-        names = _encrypted(rows.digests, key)
-        if table.person is None:
-            # A table with few columns has many identical rows. Give each copy its own place, or all of them would land
-            # on the same side.
-            names += _copy_numbers(names) * _GOLDEN
+        shared_names = _encrypted(rows.digests, key)
+        names = shared_names if table.person is not None else shared_names + _copy_numbers(shared_names) * _GOLDEN
 
-        for_training, held_out = _sides(rows, table, share, names)
+        # A table with few values has many identical rows. Unless they belong together, each gets its own place.
+        for_training, held_out = _sides(rows, table, share, shared_names if table.copies_together else names)
 
         usable = np.arange(len(names))
         for name in required_columns(table):

@@ -65,6 +65,10 @@ class Splitting:
     held_out_only: bool = False
     """For an evaluator: the site's policy protects the training rows, whatever the federation says."""
 
+    by_all_cells: bool = False
+    """Whether `table.copiesTogether` is ignored, because the site's policy protects the training rows. A federation
+    could otherwise choose these by the columns that it declares, and would learn their exact number."""
+
     state_dir: Path | None = None
     uids: Sequence[str] = ()
     """The UID of the federation, and then the UIDs of those that it continues."""

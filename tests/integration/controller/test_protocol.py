@@ -678,3 +678,11 @@ async def test_too_few_learners_after_the_target_is_reached_still_completes(trai
         status = await table.status()
         assert (status["reason"], status["globalModel"]["version"]) == ("TargetMetricReached", 1)
         assert (await table.get("/v1/models")).json()[1]["published"]
+
+
+async def test_a_learner_that_would_put_copies_on_both_sides_is_refused(served: Served) -> None:
+    async with served(table={"columns": [{"name": "age"}], "copiesTogether": True}) as table:
+        with pytest.raises(grpc.aio.AioRpcError) as error:
+            await table.player("a-0").join(capabilities=[])
+        assert "lacks table.copiesTogether: upgrade it" in refusal(error)[1]
+        await table.player("a-0").join(capabilities=[pb.CAPABILITY_COPIES_TOGETHER])

@@ -450,6 +450,7 @@ INVALID_BY_RULE = {
     "analyses without a table": {**MINIMAL, "spec": {k: v for k, v in analysed()["spec"].items() if k != "table"}},
     "analyses with statistics": analysed(table={"columns": [{"name": "age"}], "statistics": "Only"}),
     "analyses with a date": analysed(table=DATED),
+    "analyses with copies together": analysed(table={"columns": [{"name": "age"}], "copiesTogether": True}),
     "analyses in a swarm": analysed(topology={"type": "Swarm"}, security=KEY_SECRET),
     "analyses with evaluators": analysed(learnerGroups=[group(), {"name": "test", "role": "Evaluator"}]),
     "the result of a file": changed("spec.initialModel", {"from": "File", "file": "m", "version": "Result"}),

@@ -93,6 +93,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """`names` and `other` of the columns in JoinResponse.table, and more than 200 `values`."""
     CAPABILITY_LABORATORY_VALUES: _Capability.ValueType  # 191
     """`missingIndicators` in JoinResponse.table, and `missingIndicator` and `detectionLimits` of its columns."""
+    CAPABILITY_COPIES_TOGETHER: _Capability.ValueType  # 276
+    """`copiesTogether` in JoinResponse.table."""
     CAPABILITY_SWARM: _Capability.ValueType  # 40
     """JoinResponse.encryption with scheme Swarm, and TASK_KIND_MERGE."""
     CAPABILITY_CKKS: _Capability.ValueType  # 41
@@ -184,6 +186,8 @@ CAPABILITY_LARGE_TABLES: Capability.ValueType  # 190
 """`names` and `other` of the columns in JoinResponse.table, and more than 200 `values`."""
 CAPABILITY_LABORATORY_VALUES: Capability.ValueType  # 191
 """`missingIndicators` in JoinResponse.table, and `missingIndicator` and `detectionLimits` of its columns."""
+CAPABILITY_COPIES_TOGETHER: Capability.ValueType  # 276
+"""`copiesTogether` in JoinResponse.table."""
 CAPABILITY_SWARM: Capability.ValueType  # 40
 """JoinResponse.encryption with scheme Swarm, and TASK_KIND_MERGE."""
 CAPABILITY_CKKS: Capability.ValueType  # 41

@@ -1,11 +1,12 @@
 """`spec.initialModel` on one machine: files next to the Federation file, and models of earlier runs."""
 
+from contextlib import suppress
 from enum import IntEnum
 from pathlib import Path
 
 from metisfl.api import FederationState
 from metisfl.api.reasons import RunReason
-from metisfl.spec import Federation, SpecError
+from metisfl.spec import Federation, FederationSpec, SpecError
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec, InitialVersion
 from metisfl.text import listed
 from metisfl.wire.shards import entry_file, shard_files
@@ -15,7 +16,8 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 
 
 def with_initial_model(federation: Federation, folder: Path, runs: Path) -> Federation:
-    """Return `federation` with the absolute path of its initial model, if it names a file or an earlier run.
+    """Return `federation` with the absolute path of its initial model, if it names a file or an earlier run, and with
+    that model's `table.copiesTogether`.
 
     `folder` is the folder of the Federation file. `runs` contains the folders of earlier runs, which are named
     NAME-TIME. Raises SpecError.
@@ -30,7 +32,22 @@ def with_initial_model(federation: Federation, folder: Path, runs: Path) -> Fede
         return federation
     from_file = InitialModelSpec(from_=InitialModelSource.FILE, file=str(model_file), sha256=initial.sha256)
     spec = federation.spec.model_copy(update={"initial_model": from_file})
-    return federation.model_copy(update={"spec": spec})
+    return federation.model_copy(update={"spec": _with_split_of(model_file, spec)})
+
+
+def _with_split_of(model: Path, spec: FederationSpec) -> FederationSpec:
+    """Return the spec with the model's rule for copies. Another rule would hold out rows that have trained it."""
+    if spec.table is None:
+        return spec
+    # NumPy would delay the start of other runs.
+    from metisfl.tables.preparation import splits_copies_otherwise
+    from metisfl.wire.model_files import read_preparation
+
+    with suppress(OSError, ValueError):  # The controller reports a broken file.
+        if splits_copies_otherwise(read_preparation(entry_file(model)), spec):
+            table = spec.table.model_copy(update={"copies_together": None if spec.table.copies_together else True})
+            return spec.model_copy(update={"table": table})
+    return spec
 
 
 def _find_file(file: Path, folder: Path) -> Path:
