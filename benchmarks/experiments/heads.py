@@ -56,7 +56,7 @@ class Examples(NamedTuple):
 
 def features_of(data: Path, network: Sequence[str]) -> Examples:
     """Create a project in the current folder, and return the features that its network gives the examples."""
-    options = ["--data", str(data)] if data.is_dir() else ["--data", str(data), "--target", "label", "--text", "text"]
+    options = ["--data", str(data), *([] if data.is_dir() else ["--target=label", "--text=text", "--no-person"])]
     create_project(Path(), *options, "--pretrained", *network)
     sys.modules.pop("network", None)
     sys.path.insert(0, str(Path("project").absolute()))

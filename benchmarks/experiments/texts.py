@@ -45,7 +45,7 @@ def sites_of(rows: pd.DataFrame, seed: int) -> list[pd.DataFrame]:
 
 def federate(sites: Sequence[pd.DataFrame], folder: Path, options: Sequence[str], settings: Sequence[str]) -> Path:
     """Create a project with `options`, run it with `settings` for `--set`, and return the folder of the run."""
-    create_project(folder, *save_sites(folder, sites), "--target", "label", "--text", "text", *options)
+    create_project(folder, *save_sites(folder, sites), "--target", "label", "--text", "text", "--no-person", *options)
     return train_project(folder, *settings)
 
 

@@ -45,7 +45,7 @@ def succeed(command):
 def train(rows, options, rounds, settings=""):
     rows[::2].to_csv("north.csv", index=False)
     rows[1::2].to_json("south.jsonl", orient="records", lines=True)
-    told = succeed(f"new mine --data north.csv --data south.jsonl --text message {options}")
+    told = succeed(f"new mine --data north.csv --data south.jsonl --text message --no-person {options}")
     shutil.rmtree("base", ignore_errors=True)  # Nothing but the project is needed from here on.
     succeed(f"run mine --output trained --set termination.maxRounds={rounds} {settings}")
     return told
@@ -180,7 +180,7 @@ def test_a_family_of_encoders_gives_the_librarys_mean_and_an_export_with_the_sam
     original.save_pretrained("base")
     transformers.BertTokenizer(vocab={word: number for number, word in enumerate(WORDS)}).save_pretrained("base")
     tickets(60).drop(columns="amount").to_csv("rows.csv", index=False)
-    succeed("new mine --data rows.csv --target team --text message --pretrained base")
+    succeed("new mine --data rows.csv --target team --text message --no-person --pretrained base")
 
     table = SimpleNamespace(classes=list(TOPICS), features=[], frozen_encoder=False)
     model = runpy.run_path("mine/network.py")["Network"](table).eval()

@@ -35,8 +35,10 @@ TEMPLATES = {
     "pretrained": with_data("images", "--no-person", "--pretrained", "./vision", exports_onnx=True),
     # Each device has its own random numbers for dropout.
     "table": with_data(TABLE, "--target", "benign", tolerance=0.5, exports_onnx=True),
-    "text": with_data("texts.csv", "--target", "label", "--text", "text"),
-    "encoder": with_data("texts.csv", "--target", "label", "--text", "text", "--pretrained", "./encoder"),
+    "text": with_data("texts.csv", "--target", "label", "--text", "text", "--no-person"),
+    "encoder": with_data(
+        "texts.csv", "--target", "label", "--text", "text", "--no-person", "--pretrained", "./encoder"
+    ),
     **{name: Template(("--framework", name)) for name in ("transformers", "keras", "jax", "torch", "script")},
 }
 

@@ -75,7 +75,8 @@ class Case:
 
     def ours(self, command: str) -> Cost:
         rounds = f"--set=termination.maxRounds={_ROUNDS}"
-        columns = {"tables": ["--target=label"], "texts": ["--target=label", "--text=text"], "images": []}[self.kind]
+        of_texts = ["--target=label", "--text=text", "--no-person"]
+        columns = {"tables": ["--target=label"], "texts": of_texts, "images": []}[self.kind]
         federation = "project/federation.yaml"
         arguments = {
             "new": ["project", *(f"--data={site}" for site in self._sites), *columns],

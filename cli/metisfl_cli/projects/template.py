@@ -23,7 +23,7 @@ from metisfl_cli.projects.names import site_names
 from metisfl_cli.projects.pretrained import WEIGHTS_FILE, fetch_network
 from metisfl_cli.projects.private import NEEDS_PRETRAINED, Privacy, declared_classes, private_replacements
 from metisfl_cli.projects.tables import Choices, quoted, table_yaml
-from metisfl_cli.projects.texts import with_encoder, with_hashed_words
+from metisfl_cli.projects.texts import asking_for_person, with_encoder, with_hashed_words
 
 FRAMEWORKS = ("jax", "keras", "script", "sklearn", "torch", "transformers")
 TASKS = {"classification": "Category", "regression": "Number"}
@@ -208,6 +208,8 @@ def for_table(
         raise click.UsageError("--pretrained needs a folder of images in --data, or a column of texts in --text")
     if privacy and has_texts and not encoder:
         raise click.UsageError(NEEDS_PRETRAINED)
+    if has_texts and not (choices.person or choices.no_person or form):
+        raise click.UsageError(asking_for_person(drafted.get("person")))
     _show_task(columns[drafted["target"]], is_chosen=bool(task or form))
     if time_split:
         click.echo(time_split)

@@ -1,5 +1,6 @@
 """Fills in the templates for a table with texts, and says what their models show. Raises click.ClickException."""
 
+import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -21,6 +22,16 @@ _STEPS = 128
 """The most batches in an epoch, unless they would become too large."""
 
 _MANY_UNKNOWN = 0.05
+
+
+def asking_for_person(guess: str | None) -> str:
+    """Return why a table with texts needs --person or --no-person. `guess` is a column that seems to name persons."""
+    option = f"--person {shlex.quote(guess) if guess else 'COLUMN'}"
+    return (
+        "say who the texts are about, because a model keeps a name that several texts about one person have. Name the "
+        f"column that identifies the person, as in {option}. If the texts are about different persons, or about "
+        "nobody, add --no-person"
+    )
 
 
 def with_hashed_words(drafted: Mapping[str, Any], rows: int, rows_per_learner: int) -> dict[str, str]:
@@ -88,5 +99,6 @@ def _show_texts(table: Mapping[str, Any], how: str, remedy: str) -> None:
 
     spec = TableSpec.model_validate(table)
     click.echo(f"texts: {listed(repr(column.name) for column in spec.columns if column.is_text)}, {how}")
+    needed = "table.texts" if spec.person else "table.texts, and every external site needs one with unrelatedTexts"
     for caveat in text_caveats(spec):
-        show_note(f"no text leaves a site, but {caveat.text}. {remedy}. A site's policy must have table.texts")
+        show_note(f"no text leaves a site, but {caveat.text}. {remedy}. A site's policy must have {needed}")

@@ -13,7 +13,7 @@ PROJECTS = {
     "regression": ("rows.csv", "--target", "pressure"),
     "images": ("images",),
     "forecast": ("visits.csv", "--target", "pressure", "--time", "day", "--person", "patient"),
-    "text": ("notes.csv", "--target", "outcome", "--text", "note"),
+    "text": ("notes.csv", "--target", "outcome", "--text", "note", "--no-person"),
 }
 """The value of `--data`, and the other options of `metisfl new`. The last two exist since 0.10.0."""
 

@@ -14,17 +14,17 @@ def folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def project(frame, *options):
+def project(frame, *options, person="--no-person"):
     """Return the type of each declared input, and what the command says."""
     frame.to_json("rows.jsonl", orient="records", lines=True)
-    result = new("mine", "--data", "rows.jsonl", "--target", "team", *options)
+    result = new("mine", "--data", "rows.jsonl", "--target", "team", *options, *person.split())
     assert result.exit_code == 0, result.output
     table = FederationFile.read(Path("mine/federation.yaml")).checked().spec.table
     return {column.name: column.type for column in table.columns if column.name != "team"}, result.output
 
 
 def test_texts_beside_other_inputs_are_only_suggested():
-    types, told = project(tickets(200))
+    types, told = project(tickets(200), person="")
     assert types == {"amount": "Number"}
     assert "--text COLUMN" in told
     assert "rare word" not in told
@@ -56,9 +56,25 @@ def test_keys_with_lists_or_objects_are_left_out():
 def test_the_subject_of_a_message_is_no_person():
     subjects = [f"Where is my order {row // 2}" for row in range(400)]
     frame = tickets(400).assign(subject=subjects, customer_id=[row // 4 for row in range(400)])
-    _, told = project(frame, "--text", "message")
+    frame.to_csv("rows.csv", index=False)
+    told = new("mine", "--data", "rows.csv", "--target", "team", "--text", "message").output
     assert "rows with the same 'customer_id' are held out together" in told
     assert "'subject' is left out, because it has free text" in told
+    assert "as in --person customer_id" in told
+    assert not Path("mine").exists()
+
+    project(frame, "--text", "message", person="--person customer_id")
+    assert FederationFile.read(Path("mine/federation.yaml")).checked().spec.table.person == "customer_id"
+
+
+@pytest.mark.parametrize("options", [(), ("--text", "message"), ("--pretrained", "./encoder")])
+def test_the_user_must_say_who_the_texts_are_about(options):
+    tickets(200)[["message", "team"]].to_csv("rows.csv", index=False)
+    result = new("mine", "--data", "rows.csv", "--target", "team", *options)
+    assert result.exit_code == 2
+    assert "--person COLUMN" in result.output
+    assert "--no-person" in result.output
+    assert not Path("mine").exists()
 
 
 def test_a_short_text_is_no_summary():
@@ -71,7 +87,7 @@ def test_a_csv_file_may_begin_with_a_text_that_has_control_characters():
     frame = tickets(200)[["message", "team"]]
     frame.loc[0, "message"] = "my parcel is laet\b\b\bate\x07"
     frame.to_csv("rows.csv", index=False)
-    result = new("mine", "--data", "rows.csv", "--target", "team")
+    result = new("mine", "--data", "rows.csv", "--target", "team", "--no-person")
     assert result.exit_code == 0, result.output
 
 
