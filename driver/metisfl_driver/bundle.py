@@ -5,8 +5,9 @@ only its owner may read the file. This key only allows the Enroll call, at most 
 """
 
 import json
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, Self
 
 import yaml
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, ValidationError
@@ -14,6 +15,7 @@ from pydantic.alias_generators import to_camel
 
 from metisfl.formats import NewerFormatError, migrate_bundle
 from metisfl.host.files import write_private
+from metisfl.sites.language_models import has_language_model
 from metisfl.spec.fields import Entrypoint, GroupName, ObjectName
 from metisfl.spec.problems import SpecError, problems_of
 from metisfl.spec.reading.documents import plain, read_documents
@@ -50,6 +52,23 @@ class BundleTls(_Model):
     """The name in the controller's certificate, whatever address the learner connects to."""
 
 
+class HubModel(_Model):
+    """A language model on Hugging Face."""
+
+    name: Annotated[str, StringConstraints(pattern=r"^\w[\w.-]*(/\w[\w.-]*)?$", max_length=200)]
+    revision: Annotated[str, StringConstraints(pattern=r"^\w[\w.-]*$", max_length=200)]
+
+    @classmethod
+    def of(cls, parameters: Mapping[str, str]) -> Self | None:
+        """Return the base model that a learner's parameters name; None if they name a folder, or no model."""
+        if not has_language_model(parameters):
+            return None
+        try:
+            return cls(name=parameters["base"], revision=parameters.get("revision", "main"))
+        except ValidationError:
+            return None
+
+
 class BundleSpec(_Model):
     """How a group joins. `endpoint` is the host:port to connect to. `tls` is None if the federation has no TLS."""
 
@@ -62,6 +81,9 @@ class BundleSpec(_Model):
 
     environment: ObjectName | None = None
     """The environment that the federation's spec names."""
+
+    base_model: HubModel | None = None
+    """The model that the group's learners fine-tune. A site fetches it before it confines them."""
 
     tls: BundleTls | None = None
 

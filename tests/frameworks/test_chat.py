@@ -11,8 +11,6 @@ from click.testing import CliRunner
 from peft import LoraConfig, get_peft_model
 from transformers import AutoModelForCausalLM
 
-from metisfl.exits import LearnerExit
-from metisfl.sites.settings import SiteSettings
 from metisfl.wire.input_names import InputNames
 from metisfl_cli.main import main
 from metisfl_learner import ParameterError
@@ -22,15 +20,9 @@ from metisfl_learner.adapters.transformers.base_model import BaseModel
 from metisfl_learner.adapters.transformers.chat import ChatLearner, recompute_activations
 from metisfl_learner.conversations.forms import conversation_of
 from metisfl_learner.conversations.tokens import ChatEncoder
-from metisfl_learner.exits import FatalError
-from metisfl_learner.privacy.gate import Gate
 from tests.frameworks.chat_samples import TEMPLATE, byte_tokenizer, chat, plain_loss, save_base, save_chats
 from tests.frameworks.transformers_samples import classifier, texts
-from tests.support.coordinator import study
 from tests.support.torch_samples import task
-from tests.support.waiting import HANG_SECONDS
-
-__all__ = ["study"]
 
 TWO_TURNS = chat("Who?", "Elm.", "When?", "At five.")
 
@@ -172,22 +164,3 @@ def test_the_adapters_of_every_project_are_compared(make_context, change, kinds,
         return InputNames.of(TransformersLearner(make_context(), model, texts(9)).input_names)
 
     assert names().difference(names(**change)) == [f"{kind}: another value" for kind in kinds]
-
-
-@pytest.mark.parametrize("site", [SiteSettings(is_external=True), SiteSettings(is_group_member=True)])
-def test_only_the_learners_of_external_sites_refuse_a_language_model(site):
-    Gate().accept_language_model()
-    with pytest.raises(FatalError, match="can repeat its training texts"):
-        Gate(site).accept_language_model()
-
-
-@pytest.mark.slow
-def test_a_site_that_joins_refuses_before_it_looks_for_the_base(study):
-    parameters = project()
-    shutil.rmtree("base")
-    del parameters["data"]
-    code = Path("mine/learner.py").read_text()
-    study.run("a", code=code, learner={"entrypoint": "learner:MyLearner", "parameters": parameters})
-    site = study.join("a", "-p", f"data={study.root / 'north.jsonl'}", code=code)
-    assert site.wait(HANG_SECONDS) == LearnerExit.POLICY, study.log("a")
-    assert "can repeat its training texts" in study.log("a")

@@ -299,7 +299,7 @@ def join(**arguments: Any) -> None:
     state_dir = _state_dir(options, bundle)
     record_variables = {} if policy is None else _prepare_record(policy, state_dir)
     if options.confine or options.confinement:
-        confinement = _confinement(options, policy)
+        confinement = _with_base_model(_confinement(options, policy), options, bundle, policy)
         parameters = confinement.parameters
         inside = _start_confined(confinement, options, bundle, state_dir, policy)
     else:
@@ -519,6 +519,17 @@ def _confinement(options: _Options, policy: PolicySpec | None) -> Confinement:
             {**from_service.parameters, **options.parameters}, policy, options.copy_columns
         ),
     )
+
+
+def _with_base_model(
+    confinement: Confinement, options: _Options, bundle: Bundle, policy: PolicySpec | None
+) -> Confinement:
+    from metisfl_site.confinement.base_model import with_base_model
+
+    try:
+        return confinement if options.decline else with_base_model(confinement, bundle.spec.base_model, policy)
+    except ConfinementError as error:
+        raise click.ClickException(str(error)) from error
 
 
 def _readable_paths(options: _Options) -> list[Path]:

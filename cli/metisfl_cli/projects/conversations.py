@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from metisfl.display.status_line import status_line
+from metisfl.sites.language_models import REPEATS_TEXTS
 from metisfl.text import plural
 from metisfl_cli.extras import require
 from metisfl_cli.projects.pretrained import unusable
@@ -50,7 +51,8 @@ def with_language_model(files: Sequence[Path], source: str, person: str | None, 
         raise click.ClickException(f"there are so few {units} that none falls into the held-out tenth; add more")
     if not person:
         click.echo("split: by conversation; if a person has several, use --person, or the loss will be too good")
-    show_note("a language model can repeat its training texts, so remove secrets from them. External sites refuse it")
+    needed = "languageModels" if person else "languageModels and unrelatedTexts"
+    show_note(f"{REPEATS_TEXTS}, so remove secrets from the texts. An external site needs {needed} in its policy")
 
     identity = {"base": base.name, "revision": base.revision, "checksum": base.checksum, "person": person}
     steps = math.ceil(trained / (len(files) * learners * _BATCH_SIZE * _ROUNDS_IN_EPOCH))

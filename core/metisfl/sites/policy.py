@@ -208,6 +208,16 @@ class PolicySpec(SpecModel):
     instead of a locally trained model. That gives a better model if the sites differ. Without this field, the site
     cannot take part in such a study."""
 
+    language_models: bool | None = None
+    """Whether a study may fine-tune or evaluate a language model on the site's conversations. The model can repeat its
+    training texts word for word, also with masks. The site downloads the study's base model from Hugging Face, unless
+    its own parameter `base` names a folder. Without this field, the site refuses such a study."""
+
+    unrelated_texts: bool | None = None
+    """The steward's statement that no two texts or conversations of the data set are about the same person. Without
+    it, the site trains on them only if the study names their person, in `table.person` or for conversations in the
+    parameter `person`."""
+
     received_values: _ValueNames | None = None
     """Names of the values that the federation's own rule may give to the learner's code, where `*` stands for any
     characters. Like parameters, they can change what the code does. Without this field, the rule may give none."""
@@ -317,6 +327,9 @@ class PolicySpec(SpecModel):
     def refuses_similar_rows(self) -> bool:
         lets_studies_choose_rows = bool(self.expressions) or self.allows_time_split
         return self.row_sets == "Distinct" or (self.row_sets is None and lets_studies_choose_rows)
+
+    def allows_parameter(self, name: str, value: str) -> bool:
+        return self.parameters is None or not {value, "*"}.isdisjoint(self.parameters.get(name, ()))
 
     def allows_regression_details(self, *, masked: bool) -> bool:
         return self.regression_details == "Always" or (masked and self.regression_details == "Masked")

@@ -15,7 +15,7 @@ from metisfl.tls.pem import (
     flaw,
     read_certificates,
 )
-from metisfl_driver.bundle import Bundle, BundleSpec, BundleTls, make_bundle
+from metisfl_driver.bundle import Bundle, BundleSpec, BundleTls, HubModel, make_bundle
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.controller import content
 from metisfl_driver.cluster.federations import federation
@@ -46,6 +46,7 @@ def bundle_of(cluster: Cluster, name: str, group_name: str | None, endpoint: str
             endpoint=endpoint or _endpoint(resource, name),
             entrypoint=spec.learner.entrypoint,
             environment=spec.learner.environment,
+            base_model=HubModel.of({**spec.learner.parameters, **group.parameters}),
             tls=_read_tls(cluster, name, group.name, tls.server_name(resource["metadata"]["uid"]))
             if tls.enabled
             else None,

@@ -10,6 +10,7 @@ from functools import partial
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
 from metisfl.sites.floors import STRONG_DELTA, STRONG_EPSILON, named_data
+from metisfl.sites.language_models import REPEATS_TEXTS, has_language_model
 from metisfl_learner.privacy.rules import PolicyError, check_table_size
 from metisfl_learner.privacy.site_rules import SiteRules
 from metisfl_learner.terms import Terms, has_texts
@@ -38,7 +39,33 @@ def checks(rules: SiteRules, terms: Terms) -> Iterator[Callable[[], None]]:
 
         yield partial(check_texts, rules, terms)
         yield partial(check_other_values, rules, terms)
+    yield partial(_check_language_model, rules, terms)
+    yield partial(_check_person_of_texts, rules, terms)
     yield partial(_check_consent, rules, terms)
+
+
+def _check_language_model(rules: SiteRules, terms: Terms) -> None:
+    if not rules.language_models and has_language_model({*terms.parameters, *rules.policy.own_parameters}):
+        problem = "the site would download a language model" if terms.evaluator else REPEATS_TEXTS
+        raise PolicyError("languageModels", f"{problem}. To take part, set languageModels: true in the site's policy")
+
+
+def _check_person_of_texts(rules: SiteRules, terms: Terms) -> None:
+    """Check that the study names the person of each text. Otherwise, the texts of one person can pass every floor."""
+    if not rules.texts_need_person or terms.evaluator:
+        return
+    parameters = {*terms.parameters, *rules.policy.own_parameters}
+    if has_language_model(parameters) and "person" not in parameters:
+        remedy = "Name the key that identifies the person of a conversation in the parameter person"
+    elif has_texts(terms.table) and not (terms.table_spec.person or terms.protects_persons):
+        remedy = "The study must name the column that identifies the person in table.person"
+    else:
+        return
+    raise PolicyError(
+        "unrelatedTexts",
+        f"the study names no person, so several texts about one person would count as those of many. {remedy}. If the "
+        "texts are about different persons, or about nobody, set unrelatedTexts: true in the site's policy",
+    )
 
 
 def allows_fine_tuning(rules: SiteRules, terms: Terms) -> bool:

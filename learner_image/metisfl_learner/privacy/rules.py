@@ -33,8 +33,6 @@ if TYPE_CHECKING:
     from metisfl.spec.derived import Recipe
     from metisfl.spec.table import TableSpec
 
-_ANY_VALUE = "*"
-
 
 class PolicyError(FatalError):
     """A refusal by the site's policy. The message is also sent to the controller, so it names the field and nothing of
@@ -50,8 +48,7 @@ def check_parameter(policy: Policy, name: str, value: str, setter: str = "the fe
         return
     if name not in policy.parameters:
         raise PolicyError("parameters", f"{setter} may not set the parameter {name!r}")
-    allowed_values = policy.parameters[name]
-    if value not in allowed_values and _ANY_VALUE not in allowed_values:
+    if not policy.allows_parameter(name, value):
         raise PolicyError("parameters", f"{setter} may not set the parameter {name!r} to {value!r}")
 
 

@@ -41,6 +41,12 @@ class SiteRules:
     fine_tuning: bool
     """Whether a training may change more than the linear head of a text encoder."""
 
+    language_models: bool
+    """Whether a study may fetch a language model, and train it to write the site's texts."""
+
+    texts_need_person: bool
+    """Whether a study that trains on texts or conversations must say which person each is about."""
+
     imports_analyses: bool
     """Whether a federation may name the code of a custom analysis. A policy must also list it."""
 
@@ -86,21 +92,18 @@ class SiteRules:
 
 def resolve(site: SiteSettings, terms: Terms | None = None) -> SiteRules:
     """Return the rules of a site. The `terms` only say whether the study is one of its `earlier_studies`."""
-    defaults = _without_policy(site, has_floors=_has_floors(site, terms))
+    defaults = _without_policy(site, terms)
     return defaults if site.policy is None else _with_policy(site, site.policy, defaults)
 
 
-def _has_floors(site: SiteSettings, terms: Terms | None) -> bool:
-    """Return whether the learner is an external site's link to the federation, in a study that began with floors."""
-    if not site.is_external or site.is_behind_aggregator:
-        return False
-    if terms is None:
-        return True
-    uids = (terms.federation_uid, *terms.earlier_uids)
-    return not site.earlier_studies.include(uids, terms.parameters, site.own_parameters)
-
-
-def _without_policy(site: SiteSettings, *, has_floors: bool) -> SiteRules:
+def _without_policy(site: SiteSettings, terms: Terms | None) -> SiteRules:
+    # Behind a site's aggregator, that is the site's link to the federation, and checks the terms.
+    is_link = site.is_external and not site.is_behind_aggregator
+    uids = () if terms is None else (terms.federation_uid, *terms.earlier_uids)
+    parameters = {} if terms is None else terms.parameters
+    has_floors = is_link and not site.earlier_studies.include(uids, parameters, site.own_parameters)
+    # Release 0.11.0 had no language models, so only its studies of tables can go on without a person.
+    is_earlier_table = bool(terms and terms.table) and not site.earlier_studies.until_0_11.isdisjoint(uids)
     floors = FLOORS if has_floors else NO_FLOORS
     return SiteRules(
         policy=PolicyRules(NoPolicy(), site.own_parameters, reserves_table_options=False),
@@ -110,6 +113,8 @@ def _without_policy(site: SiteSettings, *, has_floors: bool) -> SiteRules:
         metric_details=site.allows_metric_details or not has_floors,
         intervals=not site.is_external,
         fine_tuning=not has_floors,
+        language_models=not is_link,
+        texts_need_person=is_link and not is_earlier_table,
         imports_analyses=not site.is_external,
         reports_units=site.share_errors,
         share_metrics=site.share_metrics,
@@ -143,6 +148,8 @@ def _with_policy(site: SiteSettings, whole_policy: PolicySpec, defaults: SiteRul
         metric_details=_stated_or(policy.metric_details, defaults.metric_details),
         intervals=bool(policy.intervals),
         fine_tuning=table.fine_tuning or defaults.fine_tuning,
+        language_models=policy.language_models or defaults.language_models,
+        texts_need_person=defaults.texts_need_person and not policy.unrelated_texts,
         imports_analyses=True,
         reports_units=bool(table.report_units),
         share_metrics=site.share_metrics,

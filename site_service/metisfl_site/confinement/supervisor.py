@@ -14,6 +14,9 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Annotated
+
+from pydantic import Field
 
 from metisfl.exits import LearnerExit
 from metisfl.host.files import regular_file, remove_left_overs, replacing, write_private
@@ -74,6 +77,16 @@ class Confinement(SpecModel):
     parameters: dict[str, str] = {}
     """The site's own parameters. They are in this file because other studies could read them on a command line."""
 
+    hub_cache: Annotated[Path | None, Field(exclude_if=lambda path: path is None)] = None
+    """The cache of Hugging Face that has the study's base model. Only its `readable` parts can be read."""
+
+    def own_variables(self) -> dict[str, str]:
+        """Return the environment variables that confined code gets beyond the common ones."""
+        variables = {name: os.environ[name] for name in self.variables if name in os.environ}
+        if self.hub_cache is not None:
+            variables["HF_HUB_CACHE"] = str(self.hub_cache)
+        return variables
+
     def keep_for_model(self, output: Path) -> None:
         """Let `metisfl predict` confine the code of the model in `output` in the same way. Raises OSError."""
         content = self.model_dump_json(by_alias=True, exclude={"code", "writable", "parameters"})
@@ -133,7 +146,7 @@ def run_confined(confinement: Confinement, scratch: Path, command: Sequence[str]
     sandbox.check()
     _check_reach(sandbox, confinement)
     _say(f"the study's code is {described(machine.gaps - {Gap.SCRIPT_NETWORK})}")
-    own = {name: os.environ[name] for name in confinement.variables if name in os.environ}
+    own = confinement.own_variables()
     variables = confined_variables(os.environ, own) | {"HOME": str(scratch), "TMPDIR": str(scratch)}
 
     if sys.platform == "linux":
@@ -231,8 +244,7 @@ def confine(
             os.setpgid(0, group)
             _enter(sandbox)
             os.chdir(confinement.code or os.curdir)
-            variables = {name: os.environ[name] for name in confinement.variables if name in os.environ}
-            variables |= {str(name): str(path) for name, path in socket_paths.items()}
+            variables = confinement.own_variables() | {str(name): str(path) for name, path in socket_paths.items()}
             return Inside(state_dir, sockets, variables | {LearnerVariable.CONFINEMENT: description})
     sys.exit(_finish(status, state_dir, output, on_model))
 

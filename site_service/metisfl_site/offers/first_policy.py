@@ -49,6 +49,10 @@ table:
   reportUnits: false  # true tells the coordinator in which columns this site's values differ from the others'.
 expressions: false  # true allows `where` and `derived`, with which a study chooses rows.
 
+# ---- Texts and conversations
+# unrelatedTexts: true  # No two are about the same person. Otherwise, a study must name the person of each.
+# languageModels: true  # Lets a study download and fine-tune a language model, which can repeat its training texts.
+
 # ---- Analyses
 analyses: []  # The types that may run: Table, Glm, Cox, KaplanMeier, BoostedTrees, or a custom one's module:Class.
 # regressionDetails: Masked  # Allow further sums of a regression, which can cover a single row.

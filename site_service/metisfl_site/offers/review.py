@@ -15,12 +15,14 @@ from metisfl.host.extras import CKKS, TABLES
 from metisfl.schemes import Scheme
 from metisfl.sites.budget_file import RecordError
 from metisfl.sites.earlier_studies import EarlierStudies
+from metisfl.sites.language_models import has_language_model
 from metisfl.sites.policy import PolicyFile, PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_history import notice_lines
 from metisfl.sites.settings import SiteSettings
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.studies import analyses_json
+from metisfl_driver.bundle import HubModel
 from metisfl_site.installation import Installation
 from metisfl_site.offers import OfferError, allowed_columns, environments
 from metisfl_site.offers.child import read_in_child
@@ -158,6 +160,10 @@ def data_findings(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
         problem = f"data set {terms.dataset} has no parameter data, which names its file"
         return [Lack(problem, problem)]
 
+    if has_language_model(parameters) and not (HubModel.of(parameters) or Path(parameters["base"]).is_dir()):
+        problem = f"the base model is in no folder here; copy it, and set the parameter base of {terms.dataset} to it"
+        return [Lack(problem, problem)]
+
     # Other code may take the parameter for an address or a name.
     looks_like_path = "/" in data or "." in data
     if "://" in data or not (terms.analyses or looks_like_path):
@@ -244,8 +250,8 @@ def closest(offer: Offer, approved: Sequence[Offer]) -> Offer | None:
 
 
 def is_known(offer: Offer, approved: Sequence[Offer]) -> bool:
-    """Whether the same class of the same code, with the same choice of rows, analyses and statement, was approved for
-    the data set."""
+    """Whether the same class of the same code, with the same choice of rows, analyses, base model and statement, was
+    approved for the data set."""
 
     def essence(of: Offer) -> tuple[object, ...]:
         terms = of.terms
@@ -261,6 +267,7 @@ def is_known(offer: Offer, approved: Sequence[Offer]) -> bool:
             terms.derived,
             terms.where,
             terms.time,
+            HubModel.of(terms.parameters),
             of.statement,
         )
 

@@ -115,7 +115,7 @@ RULES: Mapping[str, _IsWeaker] = {
     **{f"policy.{name}": _is_set for name in ("expressions", "maskedVotes", "gradientSteps")},
     **{f"policy.{name}": _is_set for name in ("intervals", "subgroups")},
     **{f"policy.table.{name}": _is_set for name in ("otherValues", "reportUnits", "splitByTime", "texts")},
-    "policy.table.fineTuning": _is_set,
+    **{f"policy.{name}": _is_set for name in ("table.fineTuning", "languageModels", "unrelatedTexts")},
     "policy.regressionDetails": lambda old, new: not old or new == "Always",
     "policy.rowSets": _was("Distinct"),
     "policy.table.person": _was_set,

@@ -10,6 +10,7 @@ import torch
 from safetensors.numpy import load
 from torch import nn
 
+from metisfl.sites.policy import PolicySpec
 from metisfl.sites.settings import SiteSettings
 from metisfl_learner import TaskCancelled
 from metisfl_learner.adapters.torch import PretrainedLearner, TorchLearner
@@ -62,7 +63,8 @@ def site(base):
 
 
 def external():
-    return Gate(SiteSettings(is_external=True, allows_plain_updates=True))
+    allowed = {"table": {"texts": True}, "unrelatedTexts": True, "gradientSteps": True}
+    return Gate(SiteSettings(PolicySpec.model_validate(allowed), is_external=True, allows_plain_updates=True))
 
 
 async def run(folder, gate, **spec):

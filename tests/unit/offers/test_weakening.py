@@ -48,6 +48,8 @@ PAIRS = [
     ({"table": {"minTexts": 3}}, {"table": {"minTexts": 2}}),
     ({"table": {}}, {"table": {"minTexts": 1}}),
     ({"table": {}}, {"table": {"fineTuning": True}}),
+    ({}, {"languageModels": True}),
+    ({}, {"unrelatedTexts": True}),
     ({"table": {}}, {"table": {"reportUnits": True}}),
     ({"secureAggregation": {}}, {}),
     ({"secureAggregation": {"requireAttestations": True}}, {"secureAggregation": {}}),

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from metisfl.spec import Federation
 from metisfl.tls.pem import CA_FILE, CERTIFICATE_FILE, KEY_FILE
-from metisfl_driver.bundle import BundleSpec, BundleTls, make_bundle, write_bundle
+from metisfl_driver.bundle import BundleSpec, BundleTls, HubModel, make_bundle, write_bundle
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_driver.local.folder.run_folder import RunFolder
 
@@ -28,6 +28,7 @@ def write_bundles(
             endpoint=endpoint,
             entrypoint=federation.spec.learner.entrypoint,
             environment=federation.spec.learner.environment,
+            base_model=HubModel.of({**federation.spec.learner.parameters, **group.parameters}),
             tls=_tls(folder.certificates, group.name, tls.server_name(uid)) if tls.enabled else None,
         )
         file = folder.bundle(group.name)

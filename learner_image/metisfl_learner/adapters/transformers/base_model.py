@@ -6,28 +6,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-import huggingface_hub
 import torch
 import transformers
 
+from metisfl_learner.conversations.base_files import FILES, WEIGHTS, download, first_line
 from metisfl_learner.learner import ParameterError
-
-_WEIGHTS = "model*.safetensors"
-_FILES = (
-    _WEIGHTS,
-    "model.safetensors.index.json",
-    "config.json",
-    "generation_config.json",
-    "chat_template.jinja",
-    "added_tokens.json",
-    "merges.txt",
-    "special_tokens_map.json",
-    "tokenizer.json",
-    "tokenizer.model",
-    "tokenizer_config.json",
-    "vocab.json",
-)
-"""The files that are downloaded and that the checksum covers. None of them is code or a pickle."""
 
 
 @dataclass(frozen=True)
@@ -52,9 +35,9 @@ class BaseModel:
         elif name.startswith(("/", ".")):
             raise ValueError("there is no such folder")
         else:
-            folder = Path(huggingface_hub.snapshot_download(name, revision=revision, allow_patterns=list(_FILES)))
+            folder = download(name, revision)
             revision = folder.name
-        if not any(folder.glob(_WEIGHTS)):
+        if not any(folder.glob(WEIGHTS)):
             raise ValueError("it has no model.safetensors")
         return cls(name, revision, folder, _checksum(folder))
 
@@ -66,8 +49,7 @@ class BaseModel:
         try:
             base = cls.fetch(name, parameters.get("revision"))
         except Exception as error:  # The hub's client has many types of errors.
-            reason = str(error).strip().partition("\n")[0].rstrip(".")
-            raise ParameterError(f"the base model {name} cannot be loaded: {reason}. {advice}") from error
+            raise ParameterError(f"the base model {name} cannot be loaded: {first_line(error)}. {advice}") from error
         if base.checksum != expected:
             raise ParameterError(
                 f"{name} is another base model than the project's: its files have the checksum {base.checksum}, and "
@@ -105,7 +87,7 @@ class BaseModel:
 def _checksum(folder: Path) -> str:
     """Return the SHA-256 of what `sha256sum` prints for the model's files, in the order of their names."""
     lines = []
-    for name in sorted(file.name for pattern in _FILES for file in folder.glob(pattern)):
+    for name in sorted(file.name for pattern in FILES for file in folder.glob(pattern)):
         with (folder / name).open("rb") as content:
             lines.append(f"{hashlib.file_digest(content, 'sha256').hexdigest()}  {name}\n")
     return f"sha256:{hashlib.sha256(''.join(lines).encode()).hexdigest()}"

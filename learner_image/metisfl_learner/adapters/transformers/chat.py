@@ -39,8 +39,6 @@ class ChatLearner(TransformersLearner):
     ValueError if a parameter, the base model or the file cannot be used.
     """
 
-    _tunes_language_model = True
-
     def __init__(self, context: LearnerContext, **options: Any) -> None:
         parameters = context.parameters
         base = BaseModel.of_parameters(parameters)

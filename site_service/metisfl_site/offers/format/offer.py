@@ -25,7 +25,7 @@ from metisfl.spec.fields import GroupName, SpecModel
 from metisfl.spec.studies import ENTRYPOINT as BUILT_IN
 from metisfl.text import plural
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
-from metisfl_driver.bundle import Bundle
+from metisfl_driver.bundle import Bundle, HubModel
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.format.code import files_of, has_gradient_steps, rule_values_of
 from metisfl_site.offers.format.statement import Statement
@@ -170,6 +170,8 @@ class Offer(SpecModel):
         _check_date(self.issued, now)
         if spec.tls is None:
             raise OfferError("its federation does not use TLS, so anyone could act as its controller")
+        if spec.base_model not in (None, HubModel.of(self.terms.parameters)):  # The digest does not cover the bundle.
+            raise OfferError("its bundle names another base model than its parameters")
         files = files_of(self.archive)
         script = self.terms.script
         if script is not None and (script.file not in files or self.terms.entrypoint != SCRIPT):

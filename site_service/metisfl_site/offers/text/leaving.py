@@ -12,6 +12,7 @@ from metisfl.metrics.pooled import PERPLEXITY
 from metisfl.metrics.private import METRICS
 from metisfl.schemes import Scheme
 from metisfl.sites.floors import FLOORS
+from metisfl.sites.language_models import REPEATS_TEXTS, has_language_model
 from metisfl.sites.messages import Message
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.analyses import TYPES, Family
@@ -123,6 +124,12 @@ def _updates(terms: StudyTerms, dataset: Dataset) -> _Lines:
     for caveat in text_caveats(terms.table):
         yield Plain(f"The study trains on free text. No text is sent, but {caveat.text}.")
         yield row("free text", caveat.text)
+    if has_language_model(terms.parameters):
+        yield Plain(
+            f"The study trains on conversations. No text is sent, but {REPEATS_TEXTS}. Whoever gets the model may "
+            "be able to read names and other secrets that the conversations contain."
+        )
+        yield row("free text", REPEATS_TEXTS)
     if dataset.policy.gradient_steps and terms.differential_privacy is None:
         yield row("", "gradientSteps: an update may be the gradient of all rows, with noise that guarantees nothing")
     yield row("", "with each update: the numbers of examples and steps, and the training time")

@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
+from metisfl.sites.language_models import has_language_model
 from metisfl.sites.messages import Message
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.text import plural
@@ -223,9 +224,10 @@ def _task(terms: StudyTerms) -> str:
             f"Compute statistics together with other sites: {', '.join(analysis.name for analysis in terms.analyses)}."
         )
     target = f" that predicts “{terms.table.target}”" if terms.table and terms.table.target else ""
+    model = f"the language model “{terms.parameters['base']}”" if has_language_model(terms.parameters) else "a model"
     if terms.trains:
-        return f"Train a model{target} together with other sites, in up to {plural(terms.rounds, 'round')}."
-    return f"Test a model{target} on this site's data." if terms.kind.facts.has_model else "Summarise columns."
+        return f"Train {model}{target} together with other sites, in up to {plural(terms.rounds, 'round')}."
+    return f"Test {model}{target} on this site's data." if terms.kind.facts.has_model else "Summarise columns."
 
 
 def _data(terms: StudyTerms) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.protocol import ProtocolType
 from metisfl.text import listed, plural
+from metisfl_driver.bundle import HubModel
 from metisfl_site.offers.format.offer import Offer
 
 ONLY_BUILT_IN = "The study runs only MetisFL's built-in statistics and analyses, which keep to this site's policy."
@@ -42,6 +43,8 @@ def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
     for name, value in sorted({**terms.parameters, **own_parameters}.items()):
         setter = "this site" if name in own_parameters else "the study"
         yield row("parameter", f"{name} = {value!r}, set by {setter}")
+    if "base" not in own_parameters and (base := HubModel.of(terms.parameters)):
+        yield row("downloads", f"{base.name} from Hugging Face, once approved: weights, configuration and tokenizer")
     yield from _columns(terms)
     for entry in terms.analyses or ():
         fields = entry.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"name", "type"})
