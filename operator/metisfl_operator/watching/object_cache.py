@@ -268,7 +268,9 @@ def _without_unused_fields(kind: str, found: Manifest) -> Manifest:
     """The object without fields that reconciling does not need, as there may be thousands of pods."""
     meta = {key: value for key, value in found["metadata"].items() if key != "managedFields"}
     if kind == "Pod":
-        found = {**found, "spec": {key: value for key, value in found.get("spec", {}).items() if key in _POD_FIELDS}}
+        spec = found.get("spec", {})
+        images = [{"image": container["image"]} for container in spec.get("containers", ())]
+        found = {**found, "spec": {key: spec[key] for key in _POD_FIELDS if key in spec} | {"containers": images}}
     elif kind == WORKLOAD:
         found = {}  # Its changes cause a pass, which reads it from the server.
     return {**found, "kind": kind, "metadata": meta}

@@ -11,6 +11,7 @@ from helm_python.errors import HelmError
 from metisfl.api import FederationState
 from metisfl_driver.cluster.formatting import details, holds, needed_upgrade
 from metisfl_operator.resources.pod_settings import SETTINGS_ANNOTATION
+from metisfl_operator.watching.object_cache import ObjectCache
 from tests.integration.operator.installation import CHART, own_values, replica
 from tests.integration.operator.world import FEDERATION, PODS
 from tests.integration.released.conftest import release_of  # noqa: F401 - a fixture
@@ -110,10 +111,13 @@ def test_older_pods_are_left_untouched_until_the_owner_asks(world, sign):
 def test_an_older_controller_that_the_spec_names_is_replaced_by_an_edit(world):
     world.start(controller={"image": "own:1"})
     world.controller.says(FederationState.TRAINING, caveats=None)
+    # The cache keeps only a part of each pod.
+    world.reconciler.kube = cache = ObjectCache(world.reconciler.kube, (world.space.name,))
     ask(world.space)
     upgrade(world)
     assert world.condition("Progressing")[1] == "UpgradeNeeded"
     world.edit(controller={"image": "own:2"})
+    cache.refresh()
     world.reconcile()
     assert images(world.space) == {"own:2", "example.test/learner:2"}
 
