@@ -182,6 +182,7 @@ rules:
   - watch
   - create
   - patch
+  - delete
 - apiGroups:
   - ''
   resources:
@@ -347,6 +348,7 @@ rules:
   - get
   - create
   - patch
+  - delete
 - apiGroups:
   - ''
   resources:

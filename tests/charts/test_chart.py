@@ -152,7 +152,7 @@ def test_no_permission_is_given_by_wildcard(render: Render) -> None:
         assert "*" not in rule["apiGroups"] + rule["resources"] + rule["verbs"]
 
 
-def test_the_operator_cannot_delete_pods_or_volumes(render: Render) -> None:
+def test_the_operator_cannot_create_or_change_pods(render: Render) -> None:
     rules = one([m for m in render() if m["metadata"]["name"] == "metisfl"], "ClusterRole")["rules"]
     granted = {(resource, verb) for rule in rules for resource in rule["resources"] for verb in rule["verbs"]}
     assert {verb for resource, verb in granted if resource == "secrets"} == {
@@ -163,7 +163,6 @@ def test_the_operator_cannot_delete_pods_or_volumes(render: Render) -> None:
         "patch",
         "delete",
     }
-    assert ("persistentvolumeclaims", "delete") not in granted
     assert {verb for resource, verb in granted if resource == "pods"} == {"get", "list", "watch", "delete"}
 
 

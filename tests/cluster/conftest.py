@@ -9,11 +9,13 @@ Most tests wait for pods, so `make e2e` runs several at a time. They share the o
 changes the operator, keeps the processors busy, or measures time.
 """
 
+import io
 import json
 import os
 import shutil
 import subprocess
 import sys
+import tarfile
 import threading
 import uuid
 from collections.abc import Callable, Iterator, Mapping
@@ -24,6 +26,7 @@ from typing import NoReturn
 
 import pytest
 
+from tests.integration.released.release import COMMITS, LAST
 from tests.support.sharing import Shared
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -92,17 +95,33 @@ def images(cluster: Cluster, shared: Shared, pytestconfig: pytest.Config) -> Map
     template = os.environ.get("METISFL_TEST_IMAGES")
     if template:
         return {role: template.format(role) for role in ROLES}
-    options = []
-    if not cluster.is_ours:
-        if not cluster.context.startswith("kind-"):
-            pytest.fail(
-                f"tell with METISFL_TEST_IMAGES where the cluster {cluster.context} finds the images", pytrace=False
-            )
-        options = ["--kind", cluster.context.removeprefix("kind-")]
-    else:
-        options = ["--engine", "buildah"]
+    options = _image_options(cluster)
     names = shared.once("images", lambda: _run_visibly(pytestconfig, "hack/images", *options, timeout=IMAGE_SECONDS))
     return dict(zip(ROLES, names.split(), strict=True))
+
+
+@pytest.fixture
+def last_release(cluster: Cluster, pytestconfig: pytest.Config, tmp_path: Path) -> tuple[Path, Mapping[str, str]]:
+    """The chart of the last release, and the names of its images by role, which are built from its commit."""
+    if os.environ.get("METISFL_TEST_IMAGES"):
+        pytest.skip("the images of the last release cannot be loaded into this cluster")
+    files = subprocess.check_output(["git", "archive", COMMITS[LAST]], cwd=ROOT)
+    with tarfile.open(fileobj=io.BytesIO(files)) as archive:
+        archive.extractall(tmp_path / LAST, filter="data")
+    script = str(tmp_path / LAST / "hack" / "images")
+    names = _run_visibly(pytestconfig, script, f"--tag={LAST}", *_image_options(cluster), timeout=IMAGE_SECONDS)
+    return tmp_path / LAST / "charts" / "metisfl", dict(zip(ROLES, names.split(), strict=True))
+
+
+def _image_options(cluster: Cluster) -> list[str]:
+    """The options with which hack/images loads images into this cluster."""
+    if cluster.is_ours:
+        return ["--engine", "buildah"]
+    if not cluster.context.startswith("kind-"):
+        pytest.fail(
+            f"tell with METISFL_TEST_IMAGES where the cluster {cluster.context} finds the images", pytrace=False
+        )
+    return ["--kind", cluster.context.removeprefix("kind-")]
 
 
 @pytest.fixture(scope="session")

@@ -172,10 +172,11 @@ A key that is there twice could hide the pods from their selector.
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]
-# The operator never deletes claims: they are deleted with their Federation.
+# The operator never deletes claims. It removes their owner to keep a model, and with the admission plug-in
+# OwnerReferencesPermissionEnforcement, as on OpenShift, only those who may delete an object may change its owner.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
-  verbs: [get, list, watch, create, patch]
+  verbs: [get, list, watch, create, patch, delete]
 # `delete` is for learners without a volume whose node is lost.
 - apiGroups: [""]
   resources: [pods]

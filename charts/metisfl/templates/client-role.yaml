@@ -15,10 +15,10 @@ rules:
 - apiGroups: [metisfl.dev]
   resources: [federations]
   verbs: [get, list, watch, create, patch, delete]
-# The code that `metisfl submit` sends.
+# The code that `metisfl submit` sends. On OpenShift, making the Federation its owner needs `delete`.
 - apiGroups: [""]
   resources: [configmaps]
-  verbs: [get, create, patch]
+  verbs: [get, create, patch, delete]
 # A controller's token, bundles, and the logs of learners that were stopped.
 - apiGroups: [""]
   resources: [secrets]

@@ -1,10 +1,12 @@
 """The operator's release is changed, restricted and removed, and federations do not mind."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import pytest
+from helm_python import Chart
 
 Run = Callable[[dict[str, Any]], str]
 Example = Callable[..., dict[str, Any]]
@@ -58,7 +60,7 @@ def test_one_that_serves_a_namespace_has_rights_there_alone(
 def test_federations_outlive_their_operators_removal(operator: Any, lab: Any, run: Run, example: Example) -> None:
     name = run(example("digits", "outliving", training=STEADY, termination=ENDLESS))
     lab.until("two rounds", lambda: lab.status(name).get("currentRound", 0) >= 2)
-    before = uids(lab)
+    before = uids(lab, name)
     operator.uninstall()
     try:
         message, reached = lab.status(name), lab.controller(name).current_round
@@ -69,7 +71,42 @@ def test_federations_outlive_their_operators_removal(operator: Any, lab: Any, ru
         operator.install()
     lab.until_complete("early")
     lab.until("the new operator tells of progress", lambda: lab.status(name)["currentRound"] > reached)
-    assert before.items() <= uids(lab).items()
+    assert before.items() <= uids(lab, name).items()
+
+
+@pytest.mark.slow
+@pytest.mark.alone
+def test_the_last_release_is_upgraded_during_a_run(operator: Any, tiny: Any, last_release: Any) -> None:
+    lab, (folder, images) = tiny.lab, last_release
+    with Chart.load(folder) as chart:
+        old = replace(
+            operator, chart=chart, values={**operator.values, "images": {**operator.values["images"], **images}}
+        )
+        try:
+            old.upgrade()
+            tiny.code("f")
+            tiny.start("f", {"replicas": 2}, seconds=1, termination=ENDLESS)
+            tiny.until_round("f", 3)
+            before = uids(lab, "f")
+        finally:
+            operator.upgrade()
+
+    lab.until("the new operator offers its images", lambda: lab.condition("f", "UpgradeAvailable")[0] == "True")
+    tiny.until_round("f", lab.controller("f").current_round + 2)
+    assert uids(lab, "f") == before
+    assert lab.kubectl("get", "pvc", "f-controller", "-n", lab.namespace, "-o=jsonpath={..ownerReferences}") == ""
+
+    reached = lab.controller("f").current_round
+    lab.kubectl("annotate", "mfed", "f", "-n", lab.namespace, "metisfl.dev/upgrade-requested-at=now")
+    lab.until(
+        "all pods are replaced",
+        lambda: uids(lab, "f").keys() == before.keys() and not uids(lab, "f").items() & before.items(),
+    )
+    lab.until("the controller is available", lambda: lab.condition("f", "ControllerAvailable")[0] == "True")
+    tiny.until_round("f", max(reached, lab.status("f")["currentRound"]) + 3)
+    rounds = lab.rounds("f")
+    assert [entry.number for entry in rounds] == list(range(1, len(rounds) + 1))
+    assert rounds[-1].contributors == ["a-0", "a-1"]
 
 
 def scrape(lab: Any, namespace: str, pod: str, port: int) -> dict[str, float]:
@@ -87,10 +124,10 @@ def can(lab: Any, verb: str, what: str, *options: str) -> str:
     return answer.split()[-1]
 
 
-def uids(lab: Any) -> dict[str, str]:
+def uids(lab: Any, name: str) -> dict[str, str]:
     """Of the federation's pods that run, by name."""
     columns = "custom-columns=:.metadata.name,:.metadata.uid"
     table = lab.kubectl(
-        "get", "pods", "-n", lab.namespace, "-l", "metisfl.dev/federation=outliving", "--no-headers", "-o", columns
+        "get", "pods", "-n", lab.namespace, "-l", f"metisfl.dev/federation={name}", "--no-headers", "-o", columns
     )
     return dict(line.split() for line in table.splitlines())

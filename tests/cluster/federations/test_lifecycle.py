@@ -2,7 +2,10 @@
 
 import json
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
+
+from safetensors.numpy import load_file
 
 Run = Callable[[dict[str, Any]], str]
 Example = Callable[..., dict[str, Any]]
@@ -21,7 +24,7 @@ GROUP = {
 
 
 def test_edits_take_effect_without_a_restart_and_a_kept_volume_is_gone_on_from(
-    lab: Any, run: Run, example: Example, images: Any, tiny_learner: Any
+    lab: Any, run: Run, example: Example, images: Any, tiny_learner: Any, tmp_path: Path
 ) -> None:
     first = example("digits", "first", learner=tiny_learner(seconds=1), termination=ENDLESS)
     spec = first["spec"]
@@ -30,7 +33,6 @@ def test_edits_take_effect_without_a_restart_and_a_kept_volume_is_gone_on_from(
     init = {"name": "first", "image": images["learner"], "command": ["python", "-c", "print('fetched')"]}
     spec["learnerGroups"] = [{**GROUP, "resources": {"requests": {"cpu": "20m"}}, "initContainers": [init]}]
     spec["controller"] = {
-        "storage": {"retain": True},
         "protectFromEviction": True,
         "resources": {"requests": {"cpu": "20m"}},
     }
@@ -50,6 +52,9 @@ def test_edits_take_effect_without_a_restart_and_a_kept_volume_is_gone_on_from(
     assert pod(lab, "first-controller-0")["metadata"]["uid"] == before
     assert lab.controller("first").incarnation == 1
 
+    # By default, the volume stays once the operator has seen a trained model.
+    trained = lab.until("a model is reported", lambda: lab.status("first").get("globalModel", {}).get("version"))
+    assert "ApplyRejected" not in [reason for _, reason, _ in lab.events("first")]
     lab.delete("first")
     lab.until("its pods are gone or going", lambda: not lab.left("first") or going(lab, "first"), 60)
     claim = json.loads(lab.kubectl("get", "pvc", "first-controller", "-n", lab.namespace, "-o", "json"))
@@ -67,6 +72,10 @@ def test_edits_take_effect_without_a_restart_and_a_kept_volume_is_gone_on_from(
     assert status["currentRound"] > 1, "the rounds of before are there"
     assert lab.controller("second").incarnation == 2
     assert lab.rounds("second")[-1].contributors == ["silo-0", "silo-1"]
+    printed = lab.metisfl("model", "get", "second", "-o", str(tmp_path / "model.safetensors"))
+    assert (tmp_path / "model.safetensors").exists(), printed
+    # Each round adds 1 to the weight.
+    assert load_file(tmp_path / "model.safetensors")["w"][0] == status["globalModel"]["version"] >= trained
 
 
 def pod(lab: Any, name: str) -> dict[str, Any]:

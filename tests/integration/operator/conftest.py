@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 from helm_python import Config
 from kubernetes import client, config
 
@@ -29,6 +30,7 @@ from tests.integration.operator.control_plane import (
     CRDS,
     OPERATOR_TOKEN,
     PROGRAMS,
+    RECONCILER_TOKEN,
     RefusedError,
     Server,
     kubeconfig_text,
@@ -117,10 +119,15 @@ def _replace_type(server: Server, *, with_rules: bool) -> None:
 
 @pytest.fixture(scope="session")
 def api_client(control_plane: Server) -> Iterator[client.ApiClient]:
-    """The official client, for the control plane."""
-    settings = client.Configuration()
-    config.load_kube_config(str(control_plane.kubeconfig), client_configuration=settings)
-    with client.ApiClient(settings) as opened:
+    """The official client, with all permissions."""
+    with config.new_client_from_config(str(control_plane.kubeconfig)) as opened:
+        yield opened
+
+
+@pytest.fixture(scope="session")
+def operator_client(control_plane: Server) -> Iterator[client.ApiClient]:
+    """The official client, with the permissions that the chart gives the operator."""
+    with config.new_client_from_config_dict(yaml.safe_load(kubeconfig_text(control_plane, RECONCILER_TOKEN))) as opened:
         yield opened
 
 
@@ -227,20 +234,20 @@ def helm(namespace: Any) -> Iterator[Config]:
 
 
 @pytest.fixture
-def world(namespace: Any, api_client: client.ApiClient) -> World:
+def world(namespace: Any, operator_client: client.ApiClient) -> World:
     controller = Controller()
     settings = Settings("example.test/controller:1", "example.test/learner:1", network=NetworkSettings())
     clock = [datetime(2024, 5, 1, 10, 0, 0, tzinfo=UTC)]
     now: Callable[[], datetime] = lambda: clock[0]  # noqa: E731
     reconciler = Reconciler(
-        KubeClient.over(api_client), controller, settings, now=now, monotonic=lambda: clock[0].timestamp()
+        KubeClient.over(operator_client), controller, settings, now=now, monotonic=lambda: clock[0].timestamp()
     )
     return World(namespace, reconciler, controller, clock)
 
 
 @pytest.fixture
 def operator(control_plane: Server, tmp_path: Path) -> Any:
-    """Starts the operator for some namespaces, as a user of its own; all that it started ends with the `with` block."""
+    """Runs the operator with the chart's role for some namespaces, until the `with` block ends."""
     kubeconfig = tmp_path / "operator.kubeconfig"
     kubeconfig.write_text(kubeconfig_text(control_plane, OPERATOR_TOKEN))
 

@@ -23,6 +23,14 @@ BINARIES = Path(os.environ.get("KUBEBUILDER_ASSETS") or Path(sys.prefix) / "kube
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager")
 TOKEN = "admin-token"
 OPERATOR_TOKEN = "operator-token"
+RECONCILER_TOKEN = "reconciler-token"
+"""Like OPERATOR_TOKEN, it has only the permissions of the chart's ClusterRole. Its requests are not audited."""
+TOKENS = f"""\
+{TOKEN},admin,admin,system:masters
+{OPERATOR_TOKEN},operator,operator,operators
+{RECONCILER_TOKEN},reconciler,reconciler,operators
+"""
+CHART_ROLES = Path(__file__).parents[3] / "manifests" / "rbac" / "rbac.yaml"
 AUDIT_POLICY = """
 apiVersion: audit.k8s.io/v1
 kind: Policy
@@ -143,9 +151,7 @@ def running_control_plane(home: Path) -> Iterator[Server]:
     is_new = not (home / "etcd").exists()
     etcd_url, peer_url, port = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}", free_port()
     subprocess.run(["openssl", "genrsa", "-out", home / "sa.key", "2048"], check=True, capture_output=True)
-    (home / "tokens.csv").write_text(
-        f'{TOKEN},admin,admin,"system:masters"\n{OPERATOR_TOKEN},operator,operator,"system:masters"\n'
-    )
+    (home / "tokens.csv").write_text(TOKENS)
     (home / "audit-policy.yaml").write_text(AUDIT_POLICY)
     server = Server(
         f"https://127.0.0.1:{port}", home / "kubeconfig", home / "pki" / "apiserver.crt", home / "audit.log"
@@ -165,12 +171,14 @@ def running_control_plane(home: Path) -> Iterator[Server]:
             f"--service-account-key-file={home / 'sa.key'}", f"--service-account-signing-key-file={home / 'sa.key'}",
             "--service-account-issuer=https://kubernetes.default.svc", f"--token-auth-file={home / 'tokens.csv'}",
             "--authorization-mode=RBAC", "--service-cluster-ip-range=10.97.0.0/16",
+            "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",  # As on OpenShift.
             f"--audit-policy-file={home / 'audit-policy.yaml'}", f"--audit-log-path={server.audit}",
         )  # fmt: skip
         eventually(server.ready, "the API server is ready")
         # The garbage collector looks for new resource types at its start, and then only every 30 s.
         if is_new:
             install(server, crd(rules=server.accepts_rules))
+            _grant_operator_role(server)
         processes.start(
             "controller-manager", manager, f"--kubeconfig={server.kubeconfig}", "--leader-elect=false",
             f"--controllers={','.join(CONTROLLERS)}", "--secure-port=0", "--kube-api-qps=200",
@@ -200,6 +208,17 @@ def install(server: Server, definition: dict[str, Any]) -> None:
 
     eventually(established, f"CRD {name} is established")
     eventually(served, f"{name} are served")
+
+
+def _grant_operator_role(server: Server) -> None:
+    """Give the group `operators` the rules of the chart's ClusterRole, under a name that no installation uses."""
+    objects = {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(CHART_ROLES.read_text())}
+    rbac, meta = "/apis/rbac.authorization.k8s.io/v1", {"name": "operators"}
+    server.request(
+        "POST", f"{rbac}/clusterroles", {"metadata": meta, "rules": objects["ClusterRole", "metisfl"]["rules"]}
+    )
+    binding = {"metadata": meta, "roleRef": {"kind": "ClusterRole", **meta}, "subjects": [{"kind": "Group", **meta}]}
+    server.request("POST", f"{rbac}/clusterrolebindings", binding)
 
 
 def _exists(server: Server, path: str) -> bool:

@@ -58,6 +58,8 @@ def test_a_pod_submits_with_its_service_account(in_a_pod: Path, namespace: Any, 
     (project / "mine.py").write_text("class Mine: ...\n")
     submitted = metisfl.submit(project)
     assert namespace.names("federations") == ["demo"]
+    code = namespace.get("configmaps", namespace.get("federations", "demo")["spec"]["learner"]["sourceRef"]["name"])
+    assert [owner["name"] for owner in code["metadata"]["ownerReferences"]] == ["demo"]
     assert "demo" in CliRunner().invoke(status).output
     assert CliRunner().invoke(status, ["-n", "default"]).exit_code == 1
     submitted.suspend()

@@ -12,9 +12,9 @@ from tests.support.waiting import eventually
 
 
 @pytest.fixture
-def leases(world):
+def leases(world, api_client):
     meta = {"namespace": world.space.name, "name": "metisfl"}
-    return [Lease(world.reconciler.kube, meta, name, world.reconciler.monotonic) for name in "abc"]
+    return [Lease(KubeClient.over(api_client), meta, name, world.reconciler.monotonic) for name in "abc"]
 
 
 def elect(*leases):
