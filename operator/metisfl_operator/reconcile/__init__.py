@@ -53,8 +53,8 @@ The operator has no state of its own. This is where it keeps what it needs, and 
   exactly as long as the models that were trained with that plan; the ConfigMap holds a copy.
 - The Federation that uses a retained claim: the annotation `metisfl.dev/held-by`. A retained claim has no owner, so
   that garbage collection does not delete it (`retention.py`).
-- The digest of the learners' code, and whether an ended run continues: annotations of the controller's ConfigMap. They
-  are written together with the spec that caused them.
+- The digest of the learners' code, their images, and whether an ended run continues: annotations of the controller's
+  ConfigMap. They are written together with the spec that caused them.
 - The fields that the spec sets: the annotation `metisfl.dev/spec-fields` of the controller's ConfigMap. After a
   rollback, the Federation no longer has them.
 - The images and pod settings that the federation keeps through an upgrade: the annotation `metisfl.dev/pod-settings` of

@@ -1,16 +1,18 @@
-"""Decides when a federation gets a new edition: if its code has changed, or if an edit continues it after its end.
+"""Decides when a federation gets a new edition: if its code or a learner's image has changed, or if an edit continues
+it after its end.
 
 The decision is stored in annotations of the controller's ConfigMap, in the same write as the spec that caused it. So it
 is made once, and only for an edit that this operator has seen, never because the operator was upgraded.
 
-An edition consists of two values: the digest of the learners' code, and the time at which the run was last told to
-continue. The controller ignores an end of the run from before that time. Both values are annotations of the pods and
-environment variables of the controller.
+An edition consists of the digest of the learners' code, the number of changes of their images, and the time at which
+the run was last told to continue. The controller ignores an end of the run from before that time. All three are
+annotations of the pods.
 
 While a pod of another edition exists, the operator scales all StatefulSets to zero. It does not use a rolling update,
 because old and new learners could then train in the same round.
 """
 
+import json
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import datetime
@@ -21,11 +23,18 @@ from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile.ending import Ending, without_ending
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.configmap import accepted_federation
-from metisfl_operator.resources.edition import CONTINUE_ANNOTATION, SOURCE_ANNOTATION, Edition, Rollout
+from metisfl_operator.resources.edition import (
+    CONTINUE_ANNOTATION,
+    IMAGE_CHANGES_ANNOTATION,
+    SOURCE_ANNOTATION,
+    Edition,
+    Rollout,
+)
 from metisfl_operator.resources.metadata import Manifest
 from metisfl_operator.resources.source import SourceConfigMap, origin_of
 
 _PINNED = f"{API_GROUP}/source"
+_IMAGES = f"{API_GROUP}/learner-images"
 _RETRY = f"{API_GROUP}/retry-requested-at"
 _EDITED = f"{API_GROUP}/termination-edited"
 """The annotation that records that `spec.termination` has been edited.
@@ -67,12 +76,16 @@ def _rollout(kube: Kube, situation: Situation) -> Rollout:
         ending = None
 
     # Decide whether the run continues now, and which code it uses.
+    images = _learner_images(situation)
+    image_changes = _image_changes(stored)
     parent_ending = Ending.of(None, observed.parent) if observed.parent else None
     if spec.parent is not None:
         # The parent chooses the code. New code is also another try for a group that has failed by itself.
         source = _source(kube, situation, frozen=parent_ending is not None and not retried)
+        image_changes = _image_changes(_annotations(situation.manifest))
         has_new_code = source is not None and source.name != stored.get(_PINNED)
-        continues_now = retried or (ending is not None and has_new_code)
+        has_new_images = image_changes != _image_changes(stored)
+        continues_now = retried or (ending is not None and (has_new_code or has_new_images))
     else:
         if ending is None:
             continues_now = False
@@ -83,6 +96,9 @@ def _rollout(kube: Kube, situation: Situation) -> Rollout:
         else:
             continues_now = retried
         source = _source(kube, situation, frozen=ending is not None and not continues_now, fresh=continues_now)
+        # After the end, no learners run, and a continuation replaces all pods anyway.
+        if ending is None and _has_changed(images, json.loads(stored.get(_IMAGES, "{}"))):
+            image_changes += 1
 
     if continues_now:
         ending_times = [run_end.next_second for run_end in (ending, parent_ending) if run_end]
@@ -90,15 +106,20 @@ def _rollout(kube: Kube, situation: Situation) -> Rollout:
             ending_times.append(int(now.timestamp()))
         continue_before = max(*ending_times, continue_before or 0)
 
-    edition = Edition(source, continue_before)
+    edition = Edition(source, continue_before, image_changes)
     annotations = {
         _PINNED: source.name if source else None,
+        _IMAGES: json.dumps(images, sort_keys=True),
+        IMAGE_CHANGES_ANNOTATION: edition.annotations.get(IMAGE_CHANGES_ANNOTATION),
         _RETRY: spec.retry_requested_at,
         _EDITED: "true" if termination_edited else None,
         CONTINUE_ANNOTATION: edition.annotations.get(CONTINUE_ANNOTATION),
     }
     has_other_continuation = _any_differs(observed.pods, edition, CONTINUE_ANNOTATION, now)
-    has_other_code = _any_differs([*observed.pods, *observed.pods_below], edition, SOURCE_ANNOTATION, now)
+    all_pods = [*observed.pods, *observed.pods_below]
+    has_other_code = any(
+        _any_differs(all_pods, edition, key, now) for key in (SOURCE_ANNOTATION, IMAGE_CHANGES_ANNOTATION)
+    )
     is_still_continuing = has_other_continuation and continue_before is not None and ending is None
     return Rollout(
         edition=edition,
@@ -134,6 +155,22 @@ def _source(kube: Kube, situation: Situation, *, frozen: bool, fresh: bool = Fal
     if config_map is None and pinned is not None and origin_of(pinned) == reference.name:
         config_map = pinned
     return SourceConfigMap.of(owner, config_map) if config_map else None
+
+
+def _learner_images(situation: Situation) -> dict[str, str]:
+    """Return the image of each group that has pods, also behind an aggregator."""
+    default = situation.upgrade.pods.learner_image if situation.upgrade else ""
+    groups = situation.federation.spec.learner_groups
+    return {group.name: group.image or default for group in groups if not group.external}
+
+
+def _has_changed(images: dict[str, str], earlier: dict[str, str]) -> bool:
+    """Return whether a group has another image than before. Adding or removing a group changes nobody's code."""
+    return any(images[group] != earlier[group] for group in images.keys() & earlier.keys())
+
+
+def _image_changes(annotations: dict[str, str]) -> int:
+    return int(annotations.get(IMAGE_CHANGES_ANNOTATION, 0))
 
 
 def _any_differs(pods: Iterable[Manifest], edition: Edition, key: str, now: datetime) -> bool:

@@ -1,5 +1,5 @@
-"""An edition: the values that all pods of a federation must share, namely the code and the time of the last
-continuation.
+"""An edition: the values that all pods of a federation must share, namely the code, the number of changes of the
+learners' images, and the time of the last continuation.
 
 When the edition changes, no new pod starts until the old ones are gone.
 """
@@ -10,6 +10,7 @@ from metisfl.spec import API_GROUP
 from metisfl_operator.resources.source import SourceConfigMap
 
 SOURCE_ANNOTATION = f"{API_GROUP}/source-sha256"
+IMAGE_CHANGES_ANNOTATION = f"{API_GROUP}/image-changes"
 CONTINUE_ANNOTATION = f"{API_GROUP}/continue-before"
 
 
@@ -21,10 +22,17 @@ class Edition:
     continue_before: int | None = None
     """Seconds since the epoch. If the run has ended before this time, it continues."""
 
+    image_changes: int = 0
+    """How often the learners' images have changed. A pod's own image would not tell, as webhooks may rewrite it."""
+
     @property
     def annotations(self) -> dict[str, str]:
         """The pods' annotations. There are none by default, so that an upgrade of the operator replaces no pods."""
-        values = {SOURCE_ANNOTATION: self.source and self.source.sha256, CONTINUE_ANNOTATION: self.continue_before}
+        values = {
+            SOURCE_ANNOTATION: self.source and self.source.sha256,
+            IMAGE_CHANGES_ANNOTATION: self.image_changes or None,
+            CONTINUE_ANNOTATION: self.continue_before,
+        }
         return {key: str(value) for key, value in values.items() if value is not None}
 
 

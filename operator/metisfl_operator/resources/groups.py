@@ -7,9 +7,9 @@ from metisfl.spec.aggregators import ParentSpec
 from metisfl.variables import LearnerVariable
 from metisfl_operator import names
 from metisfl_operator.resources import pod
-from metisfl_operator.resources.edition import FIRST_EDITION, Edition
+from metisfl_operator.resources.edition import FIRST_EDITION, IMAGE_CHANGES_ANNOTATION, Edition
 from metisfl_operator.resources.learners import connection_limits
-from metisfl_operator.resources.metadata import Manifest, Owner, metadata
+from metisfl_operator.resources.metadata import Manifest, Owner, decorated, metadata
 from metisfl_operator.settings import Settings
 
 PARENT_VOLUME = "metisfl-parent"
@@ -29,7 +29,7 @@ def group_federations(
     owner: Owner, federation: Federation, sources: Sources, edition: Edition = FIRST_EDITION
 ) -> list[Manifest]:
     """Return a Federation for each aggregator. They run the parent's edition of the code, and are deleted with it."""
-    return [
+    manifests = [
         {
             "apiVersion": group_federation.api_version,
             "kind": group_federation.kind,
@@ -43,6 +43,8 @@ def group_federations(
         for group_federation in groups_of(federation, sources).values()
         if group_federation.spec.parent is not None
     ]
+    annotations = {IMAGE_CHANGES_ANNOTATION: str(edition.image_changes)} if edition.image_changes else {}
+    return [decorated(manifest, {}, annotations) for manifest in manifests]
 
 
 def _spec(below: Federation, parent: Federation, edition: Edition) -> Manifest:

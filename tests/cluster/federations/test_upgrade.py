@@ -53,13 +53,14 @@ def test_images_are_upgraded_while_rounds_go_on(
     lab.edit(name, learnerGroups=[{**group, "image": next_images["learner"]}])
     learners = [f"{name}-silo-0", f"{name}-silo-1"]
     lab.until("new learners", lambda: running(lab, name, next_images["learner"]) == learners)
-    assert lab.controller(name).incarnation == 1
+    restarted = lab.until("the controller answers", lambda: answer(lab, name))
+    assert restarted.incarnation == 2, "all pods were stopped, so that no round mixes the images"
 
     lab.edit(name, controller={"resources": SMALL, "image": next_images["controller"]})
     controller = [f"{name}-controller-0"]
     lab.until("a new controller", lambda: running(lab, name, next_images["controller"]) == controller)
     document = lab.until("it answers", lambda: connected(lab, name) == 2 and answer(lab, name))
-    assert document.incarnation == 2
+    assert document.incarnation == 3
     lab.until("rounds go on", lambda: len(lab.rounds(name)) > document.current_round + 1)
     rounds = lab.rounds(name)
     assert [entry.number for entry in rounds] == list(range(1, len(rounds) + 1))

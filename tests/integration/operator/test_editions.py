@@ -22,6 +22,10 @@ def mounted_code(world: World) -> str:
     return str(world.space.get("configmaps", name)["data"]["mod.py"])
 
 
+def pod_uids(world: World) -> list[str]:
+    return [world.space.get("pods", pod)["metadata"]["uid"] for pod in PODS]
+
+
 def restarts(world: World) -> None:
     """No new pod starts before the old ones are gone."""
     look(world)
@@ -44,6 +48,35 @@ def test_an_edit_of_the_code_replaces_all_pods_at_once(world: World) -> None:
     world.space.delete("configmaps", "code")
     look(world)
     assert (world.replicas(), mounted_code(world)) == (RUNNING, "second")
+
+
+def test_another_image_replaces_all_pods_at_once_but_another_group_does_not(world: World) -> None:
+    world.start()
+    for image in ("own:2", None):
+        world.edit(learnerGroups=[{"name": "a", "replicas": 2}, {"name": "b", "image": image}])
+        restarts(world)
+        world.space.pods(*PODS)
+        (container,) = world.space.get("pods", "demo-b-0")["spec"]["containers"]
+        assert container["image"] == (image or "example.test/learner:1")
+
+    before = pod_uids(world)
+    world.edit(learnerGroups=[{"name": "a", "replicas": 2}, {"name": "b"}, {"name": "c", "image": "own:3"}])
+    look(world)
+    look(world)
+    assert world.replicas().items() >= RUNNING.items()
+    assert pod_uids(world) == before
+
+
+def test_another_image_leaves_the_controller_of_an_ended_run_alone(world: World) -> None:
+    world.start()
+    end(world, FederationState.FAILED, "LearnersFailed")
+    before = world.space.get("statefulsets", "demo-controller")["spec"]
+    world.edit(learnerGroups=[{"name": "a", "replicas": 2}, {"name": "b", "image": "own:2"}])
+    look(world)
+    assert world.space.get("statefulsets", "demo-controller")["spec"] == before
+    world.edit(retryRequestedAt="now")
+    restarts(world)
+    assert pod_spec(world, "demo-b")["containers"][0]["image"] == "own:2"
 
 
 def test_a_failed_run_keeps_its_code_until_it_is_retried(world: World) -> None:

@@ -73,6 +73,20 @@ def test_the_parent_waits_until_no_group_runs_the_old_code(family: World) -> Non
     assert copy in str(family.space.get("pods", CHILDS_PODS[1])["spec"]["volumes"])
 
 
+def test_the_parent_waits_until_no_group_runs_the_old_image(family: World) -> None:
+    family.edit(learnerGroups=[{"name": "a", "image": "own:2", "aggregator": {"learners": 1}}])
+    look(family)
+    family.space.pods(*CHILDS_PODS)
+    look(family)
+    assert family.replicas()["demo-controller"] == 0
+    child(family)
+    family.space.pods()
+    look(family)
+    child(family)
+    family.space.pods("demo-controller-0", *CHILDS_PODS)
+    assert family.space.get("pods", CHILDS_PODS[1])["spec"]["containers"][0]["image"] == "own:2"
+
+
 def test_an_aggregator_enrols_with_the_uid_of_its_federation(family: World) -> None:
     uid = family.space.get("federations", CHILD)["metadata"]["uid"]
     assert family.controller.announced == {"a-0": uid}
