@@ -45,7 +45,8 @@ def succeed(command):
 def train(rows, options, rounds, settings=""):
     rows[::2].to_csv("north.csv", index=False)
     rows[1::2].to_json("south.jsonl", orient="records", lines=True)
-    told = succeed(f"new mine --data north.csv --data south.jsonl --text message --no-person {options}")
+    person = "" if "--epsilon" in options else "--no-person"  # A private project asks for the person in its form.
+    told = succeed(f"new mine --data north.csv --data south.jsonl --text message {person} {options}")
     shutil.rmtree("base", ignore_errors=True)  # Nothing but the project is needed from here on.
     succeed(f"run mine --output trained --set termination.maxRounds={rounds} {settings}")
     return told
