@@ -69,6 +69,11 @@ _WEAK = (
 _HOTTEST = 45
 """No mean temperature of the air or of a body is higher, in degrees Celsius."""
 
+_SAME_CLIMATE = 0.5
+_SAME_WEATHER = 1.3
+"""Converted temperatures agree if their means are within _SAME_CLIMATE standard deviations, and these differ by at
+most the factor _SAME_WEATHER."""
+
 
 class Comparison(NamedTuple):
     """A column at one site, and at all other sites together."""
@@ -82,6 +87,9 @@ class Comparison(NamedTuple):
     is_suspect: bool
     """Whether they may have another unit. All rescaled values do."""
 
+    is_temperature: bool = False
+    """Whether the mean and the deviation both agree if one side has Celsius and the other Fahrenheit."""
+
     @classmethod
     def of(cls, values: NDArray[np.float64], total: Spread, total_count: int, *, is_counted: bool = True) -> Self:
         """Compare a site's values, none of which is missing, with the `total` of all sites.
@@ -92,10 +100,9 @@ class Comparison(NamedTuple):
         own_count = len(values) if is_counted else 0
         others = _without(total, total_count, own, own_count)
         has_enough_values = min(len(values), total_count - own_count) >= _LEAST_VALUES
-        has_other_unit = any(_is_multiple(own, others, limits) for limits in _WEAK) or _are_temperatures(own, others)
-        is_suspect = has_enough_values and has_other_unit and not are_serial_numbers(values)
+        is_suspect = has_enough_values and unit_may_explain(own, others) and not are_serial_numbers(values)
         is_rescaled = is_suspect and _is_multiple(own, others, _STRONG)
-        return cls(own, others, has_enough_values, is_rescaled, is_suspect)
+        return cls(own, others, has_enough_values, is_rescaled, is_suspect, is_suspect and _are_converted(own, others))
 
     @property
     def agrees(self) -> bool:
@@ -113,14 +120,26 @@ def share_of(count: int, rows: int) -> Spread:
 
 
 def rescaled_input(inputs: Mapping[str, Comparison], outcomes: Sequence[Comparison]) -> str | None:
-    """Return the only input that is rescaled, if the outcomes and nearly all other inputs agree; otherwise None."""
-    rescaled = [name for name, column in inputs.items() if column.is_rescaled]
-    remaining = [column for column in inputs.values() if column.has_enough_values and not column.is_rescaled]
+    """Return an input with another unit, if the outcomes and nearly all other inputs agree; otherwise None.
+
+    It is the only rescaled input, or a temperature. No size of a site explains the latter, so it may have company: a
+    site with Celsius also has kilometres for miles.
+    """
+    compared = [column for column in inputs.values() if column.has_enough_values]
+    temperatures = [name for name, column in inputs.items() if column.is_temperature]
+    rescaled = temperatures[:1] or [name for name, column in inputs.items() if column.is_rescaled]
+    remaining = [column for column in compared if not (column.is_suspect if temperatures else column.is_rescaled)]
     if len(rescaled) != 1 or not (remaining or outcomes):
         return None
     inputs_agree = sum(column.agrees for column in remaining) >= _AGREEING_SHARE * len(remaining)
     outcomes_agree = all(outcome.agrees for outcome in outcomes)
     return rescaled[0] if inputs_agree and outcomes_agree else None
+
+
+def unit_may_explain(own: Spread, others: Spread) -> bool:
+    """Return whether a factor of at least 2, or Celsius for Fahrenheit, would turn one spread into the other."""
+    is_multiple = any(_is_multiple(own, others, limits) for limits in _WEAK)
+    return is_multiple or _are_temperatures(own, others) or _are_converted(own, others)
 
 
 def _is_multiple(own: Spread, others: Spread, limits: _Evidence) -> bool:
@@ -148,6 +167,15 @@ def _are_temperatures(own: Spread, others: Spread) -> bool:
     are_apart = 0 < celsius.deviation < fahrenheit.deviation < (fahrenheit.mean - celsius.mean) / 2
     agree = abs(1.8 * celsius.mean + 32 - fahrenheit.mean) < 1.5 * fahrenheit.deviation
     return are_apart and agree and celsius.mean < _HOTTEST
+
+
+def _are_converted(own: Spread, others: Spread) -> bool:
+    """Return whether the means differ, but they and the deviations agree once the smaller is turned into Fahrenheit."""
+    celsius, fahrenheit = sorted((own, others), key=lambda spread: spread.mean)
+    narrower, wider = sorted((1.8 * celsius.deviation, fahrenheit.deviation))
+    are_apart = fahrenheit.mean - celsius.mean > fahrenheit.deviation
+    means_agree = abs(1.8 * celsius.mean + 32 - fahrenheit.mean) <= _SAME_CLIMATE * fahrenheit.deviation
+    return are_apart and means_agree and 0 < wider <= _SAME_WEATHER * narrower and celsius.mean < _HOTTEST
 
 
 def _without(total: Spread, total_count: int, own: Spread, own_count: int) -> Spread:

@@ -75,6 +75,33 @@ def test_values_that_do_not_overlap_are_evidence_also_at_a_site_where_they_vary_
     assert verdicts(*sites) == ["pressure", None, None]
 
 
+def weather(seed, mean=59, deviation=12, *, is_metric=False):
+    chance = np.random.default_rng(seed + 10)
+    heat, dew = chance.normal(mean, deviation, 300), chance.normal(45, 10, 300)
+    rows = site(seed).assign(heat=heat, dew=dew, rain=chance.gamma(4, 0.1, 300))
+    return rows.assign(heat=(heat - 32) / 1.8, dew=(dew - 32) / 1.8, rain=25.4 * rows.rain) if is_metric else rows
+
+
+def test_only_the_site_in_celsius_finds_it_also_beside_other_metric_units():
+    assert verdicts(weather(0, is_metric=True), weather(1), weather(2)) == ["heat", None, None]
+    assert verdicts(weather(0), *(weather(seed, is_metric=True) for seed in (1, 2))) == ["heat", None, None]
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        weather(0, 15, 11),
+        weather(0, 8, 6.7),
+        weather(0, 15, 6.7).assign(cost=lambda rows: 3 * rows.cost),
+        weather(0, 15, 6.7).assign(age=lambda rows: rows.age - 40),
+    ],
+    ids=["another spread", "another mean", "another outcome", "other cases"],
+)
+def test_a_cold_site_is_not_taken_for_one_in_celsius(odd):
+    assert verdicts(weather(0, 15, 6.7), weather(1), weather(2))[0] == "heat"
+    assert verdicts(odd, weather(1), weather(2)) == [None] * 3
+
+
 @pytest.mark.parametrize(("factor", "is_suspect"), [(1, False), (1.5, False), (5, True), (1 / 5, True)])
 def test_a_smaller_factor_is_a_suspicion_in_both_directions(factor, is_suspect):
     own, others = workers(0, months=factor).experience.to_numpy(), workers(1).experience.to_numpy()
