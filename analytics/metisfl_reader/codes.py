@@ -24,7 +24,7 @@ def has_leading_zeros(cells: Cells) -> bool:
 
 def names_codes(name: str) -> bool:
     """Return whether a heading clearly names codes, as zip, ICD9 and DiagnosisCode do."""
-    return _CODE.fullmatch(_words(name)) is not None
+    return _CODE.fullmatch(words_of_heading(name)) is not None
 
 
 def may_be_codes(name: str, distinct: NDArray[np.float64], rows: int) -> bool:
@@ -35,7 +35,7 @@ def may_be_codes(name: str, distinct: NDArray[np.float64], rows: int) -> bool:
     """
     if len(distinct) <= 2 or distinct[0] < 0:
         return False
-    if _MAYBE_CODE.fullmatch(_words(name)):
+    if _MAYBE_CODE.fullmatch(words_of_heading(name)):
         return True
     has_one_length = len(f"{distinct[0]:.0f}") == len(f"{distinct[-1]:.0f}") >= 4
     are_round = np.mean(distinct % 5 == 0) > 0.5
@@ -44,5 +44,6 @@ def may_be_codes(name: str, distinct: NDArray[np.float64], rows: int) -> bool:
     )
 
 
-def _words(name: str) -> str:
+def words_of_heading(name: str) -> str:
+    """Return a heading in lower case, with spaces between its words, as 'zip code' for ZipCode."""
     return comparable(re.sub(r"(?<=[a-z])(?=[A-Z])|[.-]", " ", name))

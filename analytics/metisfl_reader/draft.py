@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -39,6 +39,7 @@ from metisfl_reader.numbers import (
 from metisfl_reader.options import ColumnOptions, FileOptions
 from metisfl_reader.other_rows import refuse_summaries, refuse_words
 from metisfl_reader.reading import check_options, examples_of, logged, naming, notations_of
+from metisfl_reader.record_numbers import are_record_numbers, names_time
 from metisfl_reader.words import count_words
 
 FOR_TEXTS = "To learn from its words, use `metisfl new` with --text COLUMN"
@@ -131,6 +132,9 @@ class Draft(NamedTuple):
 
     amounts: Collection[str] = ()
     """The `comparable` names of the numeric columns that have too many or too fine values to be codes or bands."""
+
+    target_texts: Callable[[NDArray[np.intp]], list[str]] = lambda row_numbers: []
+    """A function that returns the target's cells in the rows with these numbers, as they are written."""
 
 
 def draft(
@@ -251,7 +255,12 @@ def draft(
             for column, entry in zip(columns, declarations, strict=True)
             if entry and entry["type"] == ColumnType.NUMBER and column.has_amounts
         },
+        partial(_texts_in, next((column.cells for column in columns if column.is_target), None), sheet.rows),
     )
+
+
+def _texts_in(cells: Cells | None, rows: NDArray[np.intp], wanted: NDArray[np.intp]) -> list[str]:
+    return cells.take(np.flatnonzero(np.isin(rows, wanted))).all_texts() if cells else []
 
 
 def headings_and_rows(file: Path, options: FileOptions) -> tuple[list[str], int]:
@@ -412,7 +421,7 @@ class _Column:
             return comparable(self.name).endswith("id") or len(self.counts) > 2
         if self.error or not self._differs_in_each_row:
             return False
-        is_counter = self.filled[0] in (0, 1) and bool((np.diff(self.filled) == 1).all())
+        is_counter = are_record_numbers(self.name, self.filled)
         return is_counter or self.has_leading_zeros or bool(_NAMES_ROW_NUMBER.fullmatch(comparable(self.name)))
 
     @property
@@ -474,7 +483,7 @@ class _Column:
             texts = (cells.labels.get(float(number)) or as_text(number) for number in numbers)
             text_counts += zip(texts, repeats.tolist(), strict=True)
 
-        # Apply the site's options: a marker becomes empty, and a mapped spelling becomes its value.
+        # Apply the site's options: a marker becomes empty, and a mapped spelling becomes its value, even NA.
         meanings = dict.fromkeys(self.notation.missing, "") | dict(self.notation.own.values)
         find = finder(list(meanings))
         meant_values = list(meanings.values())
@@ -482,7 +491,8 @@ class _Column:
         for text, count in text_counts:
             position = find(text) if meant_values else None
             value = without_midnight(text) if position is None else meant_values[position]
-            if comparable(value) not in MISSING:
+            is_missing = comparable(value) in MISSING if position is None else not value
+            if not is_missing:
                 counts[value] += count
         return counts
 
@@ -596,7 +606,7 @@ class _Column:
                 "to learn from their parts, write them as YYYY-MM-DD HH:MM, or name a format such as "
                 + self.notation.own.parameter("dates", "YYYYMMDD"),
             )
-        elif self.are_whole and self._differs_in_each_row:
+        elif self.are_whole and self._differs_in_each_row and not names_time(self.name):
             self._note("has another whole number in each row: remove it if it is an identifier")
         elif self.with_codes and not self.is_target and self._may_be_codes:
             self._note("is read as an amount. If its numbers are codes, run the command again with --category COLUMN")

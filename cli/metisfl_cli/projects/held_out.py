@@ -26,7 +26,7 @@ def unnamed_person(
     table: Json, drafts: Sequence[Draft], files: Sequence[TableRows], ruled_out: Sequence[str]
 ) -> PersonColumn | None:
     """Return a column whose values show that it identifies persons. It is none of those in `ruled_out`."""
-    taken = {*map(comparable, [table["target"], *ruled_out]), *(name for drafted in drafts for name in drafted.dates)}
+    taken = no_persons(table, drafts, ruled_out)
     columns = [_with_unused(rows) for rows in files]
     declared = [column["name"] for column in table["columns"] if column["type"] not in ("Date", "Text")]
     candidates = [name for name in columns[0] if comparable(name) not in taken if all(name in each for each in columns)]
@@ -34,6 +34,11 @@ def unnamed_person(
     identifiers = [name for name in candidates if names_identifier(name)]
     others = [name for name in candidates if name not in identifiers and not names_codes(name)]
     return find_person(columns, identifiers, [table["target"]]) or find_person(columns, others, declared)
+
+
+def no_persons(table: Json, drafts: Sequence[Draft], ruled_out: Sequence[str]) -> set[str]:
+    """Return the `comparable` names of the columns that are known to be something else than persons."""
+    return {*map(comparable, [table["target"], *ruled_out]), *(name for drafted in drafts for name in drafted.dates)}
 
 
 def _with_unused(rows: TableRows) -> dict[str, Any]:

@@ -16,25 +16,25 @@ from metisfl.spec.table import comparable
 from metisfl.tables.preparation import Columns, is_missing
 from metisfl_cli.projects.pooled_rows import ranks_of
 
-_LEAST_GROUPS = 20
+LEAST_GROUPS = 20
 _LARGEST_GROUP = 50
-"""The most rows of a typical person. Larger groups are rather places or products."""
+"""The most rows of a typical person. Larger groups can also be places or products: see `recognised_groups`."""
 
-_LARGEST_SHARE = 0.2
+LARGEST_SHARE = 0.2
 """A value that more than this share of the rows have is no person's."""
 
 _REPEATED_SHARE = 0.6
 """At least this share of the rows must be in groups of two or more."""
 
 _CONSTANT = 0.2
-_UNRELATED = 0.6
+UNRELATED = 0.6
 """A column is constant for a person if its variance within groups is at most _CONSTANT times that between neighbouring
-groups, and if the latter is at least _UNRELATED times its whole variance."""
+groups, and if the latter is at least UNRELATED times its whole variance."""
 
 _LEAST_CHANGES = 10
 """It must also differ between so many neighbouring groups, which a few rare values cannot do by chance."""
 
-_MOST_COLUMNS = 100
+MOST_COLUMNS = 100
 MOST_ROWS = 200_000
 """Only the first rows of the files are examined, so many in all."""
 
@@ -48,6 +48,10 @@ class PersonColumn(NamedTuple):
     """The column that changes least within the rows of each person."""
 
 
+def names_period(heading: str) -> bool:
+    return _PERIOD.search(comparable(heading)) is not None
+
+
 def find_person(files: Sequence[Columns], candidates: Sequence[str], others: Sequence[str]) -> PersonColumn | None:
     """Return the one of `candidates` that seems to identify persons; None if none does.
 
@@ -57,17 +61,17 @@ def find_person(files: Sequence[Columns], candidates: Sequence[str], others: Seq
     rows_per_file = MOST_ROWS // len(files)
     columns = {
         name: [file[name][:rows_per_file] for file in files]
-        for name in (*candidates[:_MOST_COLUMNS], *others[:_MOST_COLUMNS])
+        for name in (*candidates[:MOST_COLUMNS], *others[:MOST_COLUMNS])
     }
     grouped = {
         name: groups
-        for name in candidates[:_MOST_COLUMNS]
-        if not _PERIOD.search(comparable(name)) and (groups := _small_groups(columns[name])) is not None
+        for name in candidates[:MOST_COLUMNS]
+        if not names_period(name) and (groups := _small_groups(columns[name])) is not None
     }
     if not grouped:
         return None
 
-    ranks = {name: ranks_of(np.concatenate(columns[name])) for name in others[:_MOST_COLUMNS]}
+    ranks = {name: ranks_of(np.concatenate(columns[name])) for name in others[:MOST_COLUMNS]}
     for name in sorted(grouped, key=lambda name: -len(grouped[name].starts)):
         changes = {other: grouped[name].change_within(ranks[other]) for other in ranks if other != name}
         constant = [other for other, change in changes.items() if change <= _CONSTANT]
@@ -93,9 +97,9 @@ class _Groups(NamedTuple):
         own = ranks[self.rows]
         within = (own - ranks[self.in_same_group]) ** 2
         between = (own - ranks[self.in_next_group]) ** 2
-        if np.count_nonzero(within >= 0) < _LEAST_GROUPS or np.count_nonzero(between[self.starts] > 0) < _LEAST_CHANGES:
+        if np.count_nonzero(within >= 0) < LEAST_GROUPS or np.count_nonzero(between[self.starts] > 0) < _LEAST_CHANGES:
             return np.inf
-        if np.nanmean(between) / 2 < _UNRELATED * np.nanvar(own):
+        if np.nanmean(between) / 2 < UNRELATED * np.nanvar(own):
             return np.inf
         return float(np.nanmean(within) / np.nanmean(between))
 
@@ -103,7 +107,7 @@ class _Groups(NamedTuple):
 def _small_groups(files: Sequence[NDArray[Any]]) -> _Groups | None:
     """Return the groups of rows with the same value in one file; None unless there are many small ones."""
     values = np.concatenate(files)
-    if is_missing(values).any() or (values != np.floor(values)).any() or len(np.unique(values)) < _LEAST_GROUPS:
+    if is_missing(values).any() or (values != np.floor(values)).any() or len(np.unique(values)) < LEAST_GROUPS:
         return None
     file_numbers = np.repeat(np.arange(len(files)), [len(each) for each in files])
     order = np.lexsort((values, file_numbers))
@@ -111,10 +115,10 @@ def _small_groups(files: Sequence[NDArray[Any]]) -> _Groups | None:
     all_sizes = np.diff(boundaries, prepend=0, append=len(values))
     rows = order[np.repeat(all_sizes > 1, all_sizes)]
     sizes = all_sizes[all_sizes > 1]
-    if len(sizes) < _LEAST_GROUPS or len(rows) < _REPEATED_SHARE * len(values):
+    if len(sizes) < LEAST_GROUPS or len(rows) < _REPEATED_SHARE * len(values):
         return None
     group = np.repeat(np.arange(len(sizes)), sizes)
-    if np.median(sizes[group]) > _LARGEST_GROUP or sizes.max() > _LARGEST_SHARE * len(values):
+    if np.median(sizes[group]) > _LARGEST_GROUP or sizes.max() > LARGEST_SHARE * len(values):
         return None
 
     starts = np.cumsum(sizes) - sizes

@@ -30,6 +30,10 @@ class PooledRows:
     def column(self, name: str) -> NDArray[Any]:
         return self.sampled([rows.columns[name] for rows in self._files])
 
+    def positions_in(self, file: int) -> NDArray[np.intp]:
+        """Return which of a file's rows are among these."""
+        return self._sample[self.files == file] - sum(len(rows.numbers) for rows in self._files[:file])
+
     def sampled(self, of_files: Sequence[Any]) -> NDArray[Any]:
         """Return the values of these rows, given an array for each file with a value for each of its rows."""
         values: NDArray[Any] = np.concatenate(of_files)[self._sample]

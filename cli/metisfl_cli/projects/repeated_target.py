@@ -17,6 +17,9 @@ _LEAST_EVIDENCE = 20
 _EXCEPTIONS = 0.01
 """The share of these rows that may be wrong, as they are after typing errors."""
 
+_EXCEPTIONS_OF_CLASS = 0.02
+"""It is also enough if at most this share of each class is wrong."""
+
 
 def how_repeated(name: str, rows: PooledRows) -> str | None:
     """Return words that say how an input repeats the target; None if it does not."""
@@ -55,7 +58,18 @@ def _tells_target(values: NDArray[Any], rows: PooledRows) -> bool:
     counts = np.bincount(once_per_person, minlength=cells).reshape(len(distinct), len(targets))
     wrong_without = counts.sum() - counts.sum(axis=0).max()
     wrong_with = counts.sum() - counts.max(axis=1).sum()
-    return bool(wrong_without - len(distinct) >= _LEAST_EVIDENCE and wrong_with <= _EXCEPTIONS * wrong_without)
+    if wrong_without - len(distinct) < _LEAST_EVIDENCE:
+        return False
+    return bool(wrong_with <= _EXCEPTIONS * wrong_without) or _fits_each_class(counts)
+
+
+def _fits_each_class(counts: NDArray[np.intp]) -> bool:
+    """Return whether nearly all rows of each class have a value that stands for it. `counts` is (values, classes)."""
+    sizes = counts.sum(axis=0)
+    # Shares decide what a value stands for, because the exceptions of a large class can outnumber a rare one.
+    meanings = (counts / sizes).argmax(axis=1)
+    wrong = np.where(meanings[:, None] == np.arange(len(sizes)), 0, counts).sum(axis=0)
+    return bool((wrong <= _EXCEPTIONS_OF_CLASS * sizes).all())
 
 
 def _has_same_order(values: NDArray[np.float64], rows: PooledRows) -> bool:

@@ -22,12 +22,14 @@ from metisfl.text import listed
 from metisfl_cli.projects.copies import with_rule_from_rows
 from metisfl_cli.projects.dates import with_date_parts
 from metisfl_cli.projects.division import Division, choose_division
+from metisfl_cli.projects.group_choice import require_choice_of_groups
 from metisfl_cli.projects.held_out import describe_time_split, unnamed_person
 from metisfl_cli.projects.large_tables import with_common_values, with_listed_numbers
+from metisfl_cli.projects.missing_targets import describe_missing_targets
 from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.pooled_rows import PooledRows
 from metisfl_cli.projects.rare_values import without_rare_values
-from metisfl_cli.projects.spellings import describe_spellings, separate_spellings, with_one_pair
+from metisfl_cli.projects.spellings import describe_spellings, may_be_spellings, separate_spellings, with_one_pair
 from metisfl_cli.projects.spread_dates import names_year, spread_dates, with_spread_time
 from metisfl_cli.projects.tables import Choices, check_draft, check_named, show_note, unchecked_draft
 from metisfl_cli.projects.target_checks import refuse_other_spellings, refuse_repeated_target, require_choice_of_split
@@ -47,7 +49,6 @@ _WHOLE_NUMBER = re.compile(r"-?[0-9]+")
 _RESULT = re.compile(rf"({LIMIT_SIGN})?-?[0-9]+([.,][0-9]+)?")
 _LEADING_ZERO = re.compile(r"0[0-9]")
 _ONE_VALUE = "has only one value"
-_FEW_VALUES = 8
 _FIRST_ROWS = 1000
 _MOST_MAPPINGS = 48
 """A learner group can have 64 parameters."""
@@ -126,10 +127,13 @@ def draft_for_sites(
         check_draft(with_listed_numbers(table), listed(map(str, files)))
         all_parameters = {file: {**parameters, **found_parameters[file]} for file in files}
         rows = _read_files(table, drafts, all_parameters, choices)
+        rows_of_files = dict(zip(files, rows, strict=True))
+        options = {file: FileOptions().overridden_by(own) for file, own in all_parameters.items()}
         spread = spread_dates(table, rows)
         if choices.time and "time" not in table:
             table = with_spread_time(table, spread, choices.time)
-        _discard_refuted_notes(table, dict(zip(files, rows, strict=True)), notes)
+        _discard_refuted_notes(table, rows_of_files, notes)
+        without_target = describe_missing_targets(table, drafts, rows_of_files, options)
         table = _with_rare_class_last(_without_constant_inputs(table, rows, notes), rows)
 
         described = [*choices.categories, *choices.excluded, *_time_columns(table)]
@@ -152,15 +156,15 @@ def draft_for_sites(
         pooled = PooledRows(rows, table["target"], has_persons="person" in table)
         if Fault.TARGET_REPEATED not in choices.accept:
             refuse_repeated_target(table, pooled, notes)
-        note_other_units(table, dict(zip(files, rows, strict=True)), notes)
+        note_other_units(table, rows_of_files, notes)
         time_split, evaluators = "", list[Path]()
         if choices.time:
             spec = TableSpec.model_validate(with_listed_numbers(table))
-            time_split, evaluators = describe_time_split(
-                spec, dict(zip(files, rows, strict=True)), division.held_out, notes
-            )
+            time_split, evaluators = describe_time_split(spec, rows_of_files, division.held_out, notes)
         elif not choices.no_time:
             require_choice_of_split(table, list(drafts.values()), rows, pooled, spread)
+        if not ("person" in table or choices.no_person or choices.time):
+            require_choice_of_groups(table, list(drafts.values()), rows, pooled, described)
     finally:
         for text in notes.summary():
             show_note(text)
@@ -170,6 +174,8 @@ def draft_for_sites(
             f"no column of {listed(map(str, files))} can be an input of a model that predicts '{table['target']}'. "
             "Inputs are numbers, categories, dates, and the texts that you name with --text COLUMN"
         )
+    if without_target:
+        click.echo(without_target)
     if mapped:
         click.echo(f"spellings: the sites' parameters map their words for yes and no in {listed(mapped)} to one pair")
     targets = np.concatenate([each.columns[table["target"]] for each in rows])
@@ -493,10 +499,10 @@ def _merge_drafts(drafts: Mapping[Path, Draft], notes: Notes, accept: Collection
             notes.add(Note(text, name, names_files=True), file)
         spellings = separate_spellings(site_columns)
         if name != tables[0].get("target"):
-            _note_spellings(name, spellings, notes)
+            _note_spellings(name, spellings, len(site_columns), notes)
         elif Fault.TARGET_VALUES_DIFFER not in accept:
             refuse_other_spellings(name, spellings)
-            _note_spellings(name, spellings, notes)
+            _note_spellings(name, spellings, len(site_columns), notes)
         columns.append(_merged_column(site_columns) | ({"optional": True} if lacking else {}))
 
     merged: Json = {"columns": columns}
@@ -507,9 +513,9 @@ def _merge_drafts(drafts: Mapping[Path, Draft], notes: Notes, accept: Collection
     return merged
 
 
-def _note_spellings(name: str, groups: Sequence[Sequence[str]], notes: Notes) -> None:
-    """Add a note if files have no value of a column in common, unless it has as many values as places have."""
-    if len(groups) > 1 and 1 < max(map(len, groups)) <= _FEW_VALUES:
+def _note_spellings(name: str, groups: Sequence[Sequence[str]], files: int, notes: Notes) -> None:
+    """Add a note if files have no value of a column in common, unless these seem to be each site's own places."""
+    if may_be_spellings(groups, files):
         advice = (
             "If they mean the same, declare one spelling, and map the others with the site's parameter table.values"
         )

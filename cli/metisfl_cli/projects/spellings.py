@@ -12,6 +12,7 @@ from metisfl_reader.options import YES_NO_PAIRS, respelling
 type Json = dict[str, Any]
 
 _DIGITS = re.compile(r"[0-9]+")
+_FEW_VALUES = 8
 
 
 def with_one_pair(columns: Mapping[Path, Json]) -> tuple[dict[Path, Json], dict[Path, str]]:
@@ -60,6 +61,18 @@ def separate_spellings(columns: Sequence[Json]) -> list[list[str]]:
             joined = dict.fromkeys(value for group in (*related, own) for value in group)
             groups = [*(group for group in groups if group not in related), list(joined)]
     return groups
+
+
+def may_be_spellings(groups: Sequence[Sequence[str]], files: int) -> bool:
+    """Return whether the result of `separate_spellings` for so many files may be one list in several spellings.
+
+    Sites also have their own districts or breeds. Those are many, or their number differs between the sites. If some
+    files agree, the others may only lack a rare value.
+    """
+    sizes = [len(group) for group in groups]
+    if len(groups) < 2 or not 1 < max(sizes) <= _FEW_VALUES:
+        return False
+    return max(sizes) <= 2 * min(sizes) if len(groups) < files else max(sizes) == min(sizes)
 
 
 def describe_spellings(groups: Sequence[Sequence[str]]) -> str:

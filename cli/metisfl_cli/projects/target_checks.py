@@ -29,12 +29,11 @@ def refuse_other_spellings(target: str, groups: Sequence[Sequence[str]]) -> None
     if sum(len(group) > 1 for group in groups) < 2:
         return
     mapping = "|".join(f"{value}{ARROW}VALUE" for value in groups[-1][:2])
-    parameter = shlex.quote(f"{PREFIX}values.{column_key(target)}={mapping}")
     problem = (
         f"the target '{target}' {describe_spellings(groups)}, so the model would learn each spelling as a class. Map "
-        f"the values that mean the same to one spelling, as in -p {parameter}"
+        f"the values that mean the same to one spelling, as in {column_option('values', target, mapping)}"
     )
-    raise _stop(Fault.TARGET_VALUES_DIFFER, problem)
+    raise stop_for(Fault.TARGET_VALUES_DIFFER, problem)
 
 
 def refuse_repeated_target(table: Json, rows: PooledRows, notes: Notes) -> None:
@@ -46,7 +45,7 @@ def refuse_repeated_target(table: Json, rows: PooledRows, notes: Notes) -> None:
             f"{listed(found.values())}. A model would only read '{table['target']}' from there, and seem perfect. "
             f"Run the command again with {_options('--exclude', found)}"
         )
-        raise _stop(Fault.TARGET_REPEATED, problem)
+        raise stop_for(Fault.TARGET_REPEATED, problem)
     for column in inputs:
         if separates_classes(column["name"], rows):
             notes.add(
@@ -82,9 +81,15 @@ def require_choice_of_split(
             )
 
 
+def column_option(option: str, column: str, value: str, prefix: str = "") -> str:
+    """Return the words of a command line that set an option for reading a column."""
+    return f"-p {shlex.quote(f'{prefix}{PREFIX}{option}.{column_key(column)}={value}')}"
+
+
 def _options(option: str, columns: Iterable[str]) -> str:
     return " ".join(f"{option} {shlex.quote(name)}" for name in columns)
 
 
-def _stop(fault: Fault, problem: str) -> click.ClickException:
+def stop_for(fault: Fault, problem: str) -> click.ClickException:
+    """Return the error with which `metisfl new` stops at a fault."""
     return click.ClickException(stop_message(fault, problem, accept_with=f"add --accept {fault}"))

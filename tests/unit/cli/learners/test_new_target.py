@@ -51,6 +51,17 @@ def test_an_input_that_repeats_the_target_is_refused_until_it_is_excluded(target
     assert (names(spec), "the end" in said) == (["x", "y"], False)
 
 
+@pytest.mark.parametrize("ill", [1000, 200, 50], ids=["half", "a tenth", "rare"])
+@pytest.mark.parametrize("by_being_empty", [False, True])
+@pytest.mark.parametrize(("every", "exit_code"), [(50, 1), (25, 0)], ids=["2 % wrong", "4 % wrong"])
+def test_exceptions_are_counted_in_each_class(ill, by_being_empty, every, exit_code):
+    row = np.arange(2000)
+    is_treated = (row < ill) ^ (row % every == 0)
+    dose = np.where(is_treated, np.resize(WAGE, 2000), np.nan) if by_being_empty else is_treated
+    said, _ = new([pd.DataFrame({"x": np.resize(X, 2000), "dose": dose, "y": row < ill})], exit_code=exit_code)
+    assert ("TargetRepeated" in said) == bool(exit_code)
+
+
 def test_an_accepted_repetition_stays_an_input():
     _, spec = new([table(DIED, status=DIED)], "--accept", "TargetRepeated")
     assert (names(spec), spec.accept) == (["x", "status", "y"], ["TargetRepeated"])
@@ -133,6 +144,33 @@ def test_what_other_files_refute_gets_no_note():
 def test_larger_values_may_only_have_another_unit_if_they_have_the_same_shape(sizes, is_noted):
     said, _ = new([table(DIED, size=WAGE), table(DIED, size=sizes)])
     assert ("another unit" in said) is is_noted
+
+
+def birds(seed, size, grams=1):
+    """Return birds of a species whose lengths are so many times the usual ones."""
+    lengths = np.random.default_rng(seed).normal(1, 0.06, (3, 400)) * size
+    return table(DIED, wing=240 * lengths[0], tail=200 * lengths[1], weight=grams * 400 * lengths[2] ** 3)
+
+
+@pytest.mark.parametrize(
+    ("size", "grams", "is_noted"), [(1.4, 1, False), (1, 2.2, True), (1.4, 1000, True)], ids=["species", "unit", "both"]
+)
+def test_another_species_has_no_other_unit(size, grams, is_noted):
+    said, _ = new([birds(0, 1), birds(1, 1), birds(2, size, grams)])
+    assert ("column 'weight' may have another unit" in said, said.count("Note")) == (is_noted, is_noted)
+
+
+@pytest.mark.parametrize(
+    ("values", "is_noted"),
+    [
+        ([["Umbria", "Liguria"], ["Sicily", "Apulia", "Calabria"]], False),
+        ([["Africa"], ["Asia", "Europe", "Oceania"], ["Asia", "Europe"]], False),
+        ([["male", "female"], ["Mann", "Frau"]], True),
+        ([["male", "female", "diverse"], ["male", "female"], ["Mann", "Frau"]], True),
+    ],
+)
+def test_the_regions_of_each_site_are_no_spellings(values, is_noted):
+    assert ("one spelling" in new([table(DIED, kind=np.resize(own, 400)) for own in values])[0]) is is_noted
 
 
 @pytest.mark.parametrize(
