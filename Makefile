@@ -206,7 +206,7 @@ ray: $(READY) ## Simulate on Ray clusters: with a node that is killed, and with 
 	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[ray]'
 	$(PYTEST) tests/ray
 
-kind: $(READY) ## `make e2e` on a kind cluster of two nodes, with Docker or Podman: KUBERNETES=1.34
+kind: $(READY) ## `make e2e` on a kind cluster of two nodes, with Docker or Podman: KUBERNETES=1.37
 	hack/kind $(KUBERNETES)
 
 TARGETS ?= test extended processes

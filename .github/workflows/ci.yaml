@@ -99,7 +99,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        kubernetes: ["1.31", "1.32", "1.34"]
+        kubernetes: ["1.35", "1.36", "1.37"]
     steps:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
@@ -111,7 +111,7 @@ jobs:
             constraints.txt
       - uses: helm/kind-action@v1
         with:
-          version: v0.30.0 # the node images in hack/kind belong to this release
+          version: v0.33.0 # the node images in hack/kind belong to this release
           kubectl_version: v${{ matrix.kubernetes }}.0
           install_only: true
       # The learner's image is stored four times: as layers, as an archive, and in both nodes.

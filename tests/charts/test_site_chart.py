@@ -67,7 +67,7 @@ def container_of(made: dict[str, dict[str, Any]]) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("values", [CONTENT, CUSTOM], ids=["small", "custom"])
-@pytest.mark.parametrize("version", ["1.25", "1.30", "1.36"])
+@pytest.mark.parametrize("version", ["1.25", "1.30", "1.37"])
 def test_objects_are_valid(objects: Callable[..., Any], values: dict[str, Any], version: str) -> None:
     for manifest in objects(values).values():
         kubernetes_validate.validate(manifest, version, strict=True)

@@ -43,7 +43,10 @@ def test_the_tests_get_a_cluster_with_a_worker_beside_that_of_the_manual(tested_
     name = tested_cluster(USERS_CLUSTER)
     assert name != USERS_CLUSTER
     assert f"--name {name} --kubeconfig " in (tmp_path / "created").read_text()
-    assert {"role": "worker"} in yaml.safe_load((tmp_path / "config").read_text())["nodes"]
+    config = yaml.safe_load((tmp_path / "config").read_text())
+    assert {"role": "worker"} in config["nodes"]
+    (patch,) = map(yaml.safe_load, config["kubeadmConfigPatches"])
+    assert "OwnerReferencesPermissionEnforcement" in patch["apiServer"]["extraArgs"]["enable-admission-plugins"]
 
 
 def test_the_cluster_of_an_earlier_run_is_used_again(tested_cluster, tmp_path):

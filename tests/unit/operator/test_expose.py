@@ -32,7 +32,7 @@ def exposing(federation: Build, expose: dict[str, Any]) -> Federation:
     return federation(controller={"expose": expose}, security=TLS)
 
 
-@pytest.mark.parametrize("version", ["1.25", "1.30", "1.36"])
+@pytest.mark.parametrize("version", ["1.25", "1.30", "1.37"])
 @pytest.mark.parametrize("expose", [NODE_PORT, BALANCER, INGRESS], ids=lambda expose: expose["type"])
 def test_objects_are_valid(federation: Build, owner: Owner, expose: dict[str, Any], version: str) -> None:
     (made,) = exposure(owner, exposing(federation, expose))
