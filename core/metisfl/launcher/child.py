@@ -12,10 +12,21 @@ from multiprocessing.connection import Connection
 from typing import NoReturn
 
 from metisfl.host.garbage import may_have_open_file
+from metisfl.launcher.forks import Request
 from metisfl.launcher.interrupts import Interrupted
 
 fork_server: socket.socket | None = None
 """The socket of the server from which this process was forked. Its own children can be forked from there too."""
+
+request: Request | None = None
+"""The request for which that server has forked this process."""
+
+
+def start_anew() -> NoReturn:
+    """Replace this fork by the new interpreter that it stands for, which keeps its process id and its log."""
+    assert request is not None
+    os.chdir(request.directory)
+    os.execve(sys.executable, [sys.executable, "-P", "-m", *request.arguments], request.environment)
 
 
 def connection_to_parent() -> Connection:

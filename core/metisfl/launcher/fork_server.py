@@ -162,6 +162,7 @@ def _set_up(request: Request, descriptors: Sequence[int], set_by_imports: Mappin
     _close(given, output)
     os.set_inheritable(server, False)
     child.fork_server = socket.socket(fileno=server)
+    child.request = request
 
     os.setpgid(0, request.group)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)

@@ -48,6 +48,7 @@ from metisfl_learner.tables.splitting import EVALUATE_ON, Splitting
 from metisfl_learner.tasks.execution import PreparedLearner, context_of, prepare
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.loading import EntrypointError, load_class
+from metisfl_learner.user_code.variables import restart_if_variables_change
 from metisfl_learner.user_code.worker import Worker
 
 REPORT_SECONDS = 15.0
@@ -196,12 +197,17 @@ async def _load_entrypoint(
     """Check and import the learner's class, and return it with the digest of its code. If that fails or is cancelled,
     the controller is told why."""
     import_advice = "" if settings.outcome_file is None else _AT_A_SITE
+
+    def load() -> type[Learner]:
+        with restart_if_variables_change(settings.entrypoint):
+            return load_class(settings.entrypoint, import_advice)
+
     try:
         check_entrypoint(gate, settings)
         code = await asyncio.to_thread(_code, settings)
         code_sha256 = await asyncio.to_thread(gate.release_code, settings.entrypoint, code)
         with log_when_slow(worker, f"importing {settings.entrypoint}", log), rare_collections():
-            learner_class = await worker.run(lambda: load_class(settings.entrypoint, import_advice))
+            learner_class = await worker.run(load)
     except (EntrypointError, PolicyError) as error:
         message = gate.release_error(error, share_text=settings.share_errors)
         request = _report_request(settings)

@@ -239,3 +239,33 @@ def test_a_table_job_does_not_outlive_a_killed_site(environment):
             parent.kill()
     assert started
     eventually(lambda: not any(map(alive, started)), "all processes have ended")
+
+
+@pytest.mark.parametrize(
+    ("first_lines", "expected"),
+    [
+        ("os.environ['MODE'] = 'own'", "own False"),
+        ("import helper; helper.load_variables()", "own False"),
+        ("del os.environ['MODE']", "None False"),
+        ("os.environ['MODE'] = 'given'", "given True"),
+        ("import helper", "given True"),
+    ],
+)
+def test_a_preloaded_library_sees_the_variables_of_the_users_module(launcher, environment, first_lines, expected):
+    libraries = Path("libraries").rename("site-packages").absolute()
+    environment |= {"MODE": "given", "PYTHONPATH": f"{Path.cwd()}{os.pathsep}{libraries}"}
+    (libraries / "library.py").write_text("import os\nMODE = os.getenv('MODE')")
+    (libraries / "helper.py").write_text(
+        "import os\nos.environ['OF_HELPER'] = '1'\ndef load_variables(): os.environ.update(MODE='own')"
+    )
+    Path("own.py").write_text(f"import os\n{first_lines}\nfrom library import MODE")
+    job = (
+        "from metisfl.launcher import child\n"
+        "from metisfl_learner.user_code.variables import restart_if_variables_change\n"
+        "with restart_if_variables_change('own:Site'):\n"
+        "    import own\n"
+        "print(own.MODE, child.fork_server is not None)"
+    )
+    launcher.preload(["library"], environment, [])
+    assert start(launcher, environment, job).wait(HANG_SECONDS) == 0
+    assert Path("job.log").read_text() == f"{expected}\n"
