@@ -1,5 +1,8 @@
 """The files of a learner class that was given to `metisfl.run`. A run's folder keeps them.
 
+A small module loads the class from a pickle, whose name has the class's digest. So an edited class is other code for
+the run, and the module that a version keeps still finds the class that made it.
+
 The pickle has the class's bytecode, which would crash another version of Python. So it ends with a mark of its own.
 """
 
@@ -9,7 +12,9 @@ import sys
 from pathlib import Path
 
 MODULE = "given_learner"
-PICKLE = f"{MODULE}.pickle"
+PICKLES = f"{MODULE}*.pickle"
+"""The pattern of the pickles' names. Those of releases up to 0.11.0 have no digest."""
+
 MARK = f"cpython-{sys.version_info.major}{sys.version_info.minor}".encode()
 
 FOR_ANOTHER_PYTHON = (
@@ -27,11 +32,18 @@ def is_entrypoint(entrypoint: str) -> bool:
     return entrypoint.startswith(f"{MODULE}:")
 
 
+def pickle_name(digest: str) -> str:
+    return PICKLES.replace("*", f"-{digest}")
+
+
 def is_for_another_python(folder: Path) -> bool:
-    """Return whether a folder has a class that this Python cannot run."""
-    if not (folder / PICKLE).exists():
+    """Return whether the module in a folder loads a class that this Python cannot run."""
+    module = folder / f"{MODULE}.py"
+    source = module.read_bytes() if module.is_file() else b""
+    file = next((file for file in folder.glob(PICKLES) if file.name.encode() in source), None)
+    if file is None:
         return False
-    content = (folder / PICKLE).read_bytes()
+    content = file.read_bytes()
     if not content.endswith(b"."):
         return not content.endswith(MARK)
 

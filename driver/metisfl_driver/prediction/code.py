@@ -29,8 +29,6 @@ def kept_code(provenance: Provenance, copy: CodeCopy, project: Path | None, read
     PredictionError if the run has a class that this Python cannot run.
     """
     run = provenance.folder
-    if run and given_class.is_entrypoint(copy.entrypoint) and given_class.is_for_another_python(run.source):
-        raise PredictionError(given_class.FOR_ANOTHER_PYTHON)
     if copy.entrypoint != SCRIPT:  # A script's learners report the digest of the class that runs it.
         _warn_if_other(provenance, copy.code.sha256, "the run's copy of the code", reads.notify)
     projects = [project.resolve()] if project else []
@@ -39,6 +37,8 @@ def kept_code(provenance: Provenance, copy: CodeCopy, project: Path | None, read
         folder = stack.enter_context(overlay(copy.code.contents, base, reads.notify))
         if run:
             link_missing(run.source.absolute(), folder)  # The class of a notebook is only there.
+        if given_class.is_entrypoint(copy.entrypoint) and given_class.is_for_another_python(folder):
+            raise PredictionError(given_class.FOR_ANOTHER_PYTHON)
         reads.expected.add(folder)
         reads.projects = projects
         reads.copies |= {root / name: content for root in projects for name, content in copy.code.settings.items()}

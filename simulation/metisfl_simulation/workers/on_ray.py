@@ -152,7 +152,7 @@ def _code_in(folders: Iterable[Path]) -> dict[str, bytes]:
     """
     files: dict[str, Path] = {}
     for folder in folders:
-        source_files = [*folder.glob("*.py"), *folder.glob(given_class.PICKLE)]
+        source_files = [*folder.glob("*.py"), *folder.glob(given_class.PICKLES)]
         for init_file in folder.glob("*/__init__.py"):
             source_files += init_file.parent.rglob("*.py")
         for file in source_files:

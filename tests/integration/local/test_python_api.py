@@ -102,7 +102,7 @@ def test_a_class_of_another_python_is_refused_and_kept_and_a_project_can_provide
         return err or out.splitlines()[-1]
 
     assert run(resume=False) == "3"
-    stored = folder / "out" / "source" / given_class.PICKLE
+    (stored,) = (folder / "out" / "source").glob(given_class.PICKLES)
     earlier = stored.read_bytes().replace(given_class.MARK, b"cpython-311")
     stored.write_bytes(earlier)
     with pytest.raises(metisfl.PredictionError, match=r"stored by another version of Python.* resume=True$"):
@@ -118,6 +118,25 @@ def test_a_class_of_another_python_is_refused_and_kept_and_a_project_can_provide
     done = commands.run(["predict", "out", "federation.yaml", "--current-code"], folder)
     assert done.returncode == 0, done.stderr
     assert float(done.stdout.removeprefix("one: ")) == pytest.approx(2, abs=0.01)
+
+
+def test_each_version_predicts_with_the_class_that_made_it(folder: Path) -> None:
+    def run(text: str, rounds: int, *, resume: bool) -> str:
+        overrides = {"termination.maxRounds": rounds, "controller.keepVersions": 10}
+        call = f'metisfl.run("federation.yaml", Line, output="out", resume={resume}, overrides={overrides})'
+        out, err = program(folder, text + call).communicate(timeout=HANG_SECONDS)
+        assert err == ""
+        return out
+
+    def predicted(model: str) -> float:
+        done = commands.run(["predict", model, "federation.yaml"], folder)
+        assert "warning" not in done.stderr
+        return float(done.stdout.removeprefix("one: "))
+
+    run(PREDICTOR, 3, resume=False)
+    assert "CodeChanged" in run(PREDICTOR.replace("np.ones(1, ", "np.full(1, 5, "), 4, resume=True)
+    assert predicted("out/models/v000003.safetensors") == pytest.approx(2, abs=0.05)
+    assert predicted("out") == pytest.approx(10, abs=0.05)
 
 
 def test_the_export_of_a_scripts_class_does_not_have_the_scripts_beside_it(folder: Path) -> None:

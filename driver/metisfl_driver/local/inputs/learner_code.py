@@ -1,19 +1,24 @@
 """Makes a learner class of the running program, such as a notebook, available to learner processes."""
 
 import functools
+import hashlib
 import importlib
 import io
+import re
 import sys
 import sysconfig
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import FunctionType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from metisfl.user_code.given_class import MARK, MODULE, PICKLE
+from metisfl.user_code.given_class import MARK, MODULE, pickle_name
 
 _CachedFunction: Any = type(functools.cache(len))
+_DIGEST_DIGITS = 16
+_PLACES = ("__file__", "__firstlineno__")
 _LOADER = '''"""The learner class that was given to metisfl.run."""
 
 import pickle
@@ -59,13 +64,14 @@ def code_of(learner: type) -> LearnerCode:
         return LearnerCode(f"{learner.__module__}:{learner.__qualname__}")
     try:
         pickled = _pickled(learner)
+        file = pickle_name(_digest_of(learner))
     except Exception as error:
         raise LearnerCodeError(
             f"{learner.__name__} cannot be given to the learner processes: {error}. It, or a function that it calls, "
             "uses a variable of this program that cannot be pickled: create that in the learner's constructor"
         ) from error
     name = learner.__name__ if learner.__name__.isascii() else "Learner"
-    return LearnerCode(f"{MODULE}:{name}", {f"{MODULE}.py": _loader_source(learner, name), PICKLE: pickled + MARK})
+    return LearnerCode(f"{MODULE}:{name}", {f"{MODULE}.py": _loader_source(learner, name, file), file: pickled + MARK})
 
 
 def learner_of_program(entrypoint: str) -> type | None:
@@ -99,9 +105,59 @@ def _pickled(learner: type) -> bytes:
 
     One pickler writes both, so that they refer to the same objects when they are loaded.
     """
+    file = io.BytesIO()
+    defined: list[object] = []
+    pickler = _pickler_class(defined)(file)
+    pickler.dump(learner)
+    pickler.dump(defined)
+    return file.getvalue()
+
+
+def _digest_of(learner: type) -> str:
+    """Return a digest of a class and of all that it uses, which is the same in another start of the program.
+
+    Its pickle is not, so this pickles it again, without what differs between starts or tells where the code stands.
+    """
+    tensor_class = getattr(sys.modules.get("torch"), "Tensor", ())
+    copies: dict[int, tuple[object, object]] = {}  # A dictionary may contain itself, and so gets only one copy.
+
+    class Pickler(_pickler_class([])):  # type: ignore[misc]
+        def persistent_id(self, value: Any) -> object:
+            if type(value) is str:
+                return sys.intern(value)  # A pickle shows which equal texts are one object.
+            if type(value) in (set, frozenset) and all(type(each) is str for each in value):
+                return sorted(value)
+            if type(value) is dict and not value.keys().isdisjoint(_PLACES):
+                rest = {key: each for key, each in value.items() if key not in _PLACES}
+                return copies.setdefault(id(value), (value, rest))[1]
+            if type(value) is CodeType:
+                return value.replace(co_filename="", co_firstlineno=1, co_linetable=b"")
+            return None
+
+        def reducer_override(self, value: Any) -> Any:
+            if isinstance(value, tensor_class):
+                with suppress(TypeError, RuntimeError):  # NumPy lacks some types. A pickled tensor has its address.
+                    return tuple, ([type(value), value.requires_grad, value.numpy(force=True)],)
+            reduced = super().reducer_override(value)
+            if not isinstance(value, type) or reduced is NotImplemented:
+                return reduced
+            create, arguments, *state = reduced
+            # Among the arguments that create a class is a random id.
+            return create, tuple(each for each in arguments if not _is_random_id(each)), *state
+
+    file = io.BytesIO()
+    Pickler(file).dump(learner)
+    return hashlib.sha256(file.getvalue() + MARK).hexdigest()[:_DIGEST_DIGITS]
+
+
+def _is_random_id(value: object) -> bool:
+    return isinstance(value, str) and re.fullmatch("[0-9a-f]{32}", value) is not None
+
+
+def _pickler_class(defined: list[object]) -> Any:
+    """Return a class of picklers that add the program's classes and functions that they meet to `defined`."""
     import cloudpickle
 
-    defined = []
     # cloudpickle adds each submodule whose name the code mentions, but fails on modules of a class of their own, such
     # as torch.classes and torch.backends.cudnn.
     special_modules = {
@@ -124,11 +180,7 @@ def _pickled(learner: type) -> bytes:
                 return functools.cached_property, (value.func,), {"attrname": value.attrname}
             return super().reducer_override(value)
 
-    file = io.BytesIO()
-    pickler = Pickler(file)
-    pickler.dump(learner)
-    pickler.dump(defined)
-    return file.getvalue()
+    return Pickler
 
 
 def _is_global_of_program(value: type | FunctionType) -> bool:
@@ -139,9 +191,9 @@ def _is_global_of_program(value: type | FunctionType) -> bool:
     return value.__module__ == "__main__" and resolved is value
 
 
-def _loader_source(learner: type, name: str) -> str:
-    """Return the source of the module that unpickles the learner class, and provides it as `name`."""
+def _loader_source(learner: type, name: str, file: str) -> str:
+    """Return the source of the module that unpickles the learner class from `file`, and provides it as `name`."""
     # Learners are forked from a process that has already imported the modules that this module imports.
     base_modules = {base.__module__ for base in learner.__mro__} - {"builtins", "abc", "__main__"}
     imports = "".join(f"import {module}\n" for module in sorted(base_modules))
-    return _LOADER.format(imports=imports, name=name, file=PICKLE)
+    return _LOADER.format(imports=imports, name=name, file=file)

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from metisfl.user_code.given_class import MARK, PICKLE, is_for_another_python
+from metisfl.user_code.given_class import MARK, MODULE, PICKLES, is_for_another_python
+from metisfl_driver.local.inputs.learner_code import code_of
 
 SCRIPT = """
 import multiprocessing
@@ -48,7 +49,7 @@ def test_processes_that_a_learner_spawns_find_the_classes_and_functions_of_the_s
 @pytest.mark.parametrize(("mark", "expected"), [(MARK, False), (b"cpython-399", True), (b"", False)])
 def test_a_stored_class_is_for_the_python_of_its_mark_or_else_of_its_bytecode(tmp_path, mark, expected):
     subprocess.run([sys.executable, "-c", SCRIPT], cwd=tmp_path, check=True, timeout=60)
-    file = tmp_path / PICKLE
+    (file,) = tmp_path.glob(PICKLES)
     assert file.read_bytes().endswith(MARK)
     file.write_bytes(file.read_bytes().removesuffix(MARK) + mark)
 
@@ -56,7 +57,9 @@ def test_a_stored_class_is_for_the_python_of_its_mark_or_else_of_its_bytecode(tm
 
 
 def test_a_class_that_python_3_11_has_stored_without_a_mark_is_recognised(tmp_path):
-    (tmp_path / PICKLE).write_bytes(Path(__file__).with_name("class_of_python_3_11.pickle").read_bytes())
+    stored = Path(__file__).with_name("class_of_python_3_11.pickle")
+    (tmp_path / "given_learner.pickle").write_bytes(stored.read_bytes())
+    (tmp_path / f"{MODULE}.py").write_text("open('given_learner.pickle')")
 
     assert is_for_another_python(tmp_path)
 
@@ -129,3 +132,38 @@ def test_a_learner_may_use_the_caches_of_functools(tmp_path):
         "5",
         "2",
     ]
+
+
+CELL = """
+import enum
+import torch
+
+DATA = torch.tensor([1.0, 2.0])
+NAMES = {"north", "south", "east", "west"}
+ID = "0123456789abcdef0123456789abcdef"
+
+class Kind(enum.Enum):
+    ONE = 1
+
+class Mine:
+    def train(self):
+        return max(DATA), Kind.ONE, ID, [name for name in NAMES if name in {"north", "east"}]
+"""
+
+
+def files_of(cell, file="cell-1"):
+    variables = {"__name__": "__main__", "__file__": file}
+    exec(compile(cell, file, "exec"), variables)
+    return code_of(variables["Mine"]).files
+
+
+def test_a_class_is_the_same_code_in_another_start_and_at_another_place():
+    files, again = files_of(CELL), files_of(f"unrelated = 1\n{CELL}", "cell-2")
+    assert (again.keys(), again[f"{MODULE}.py"]) == (files.keys(), files[f"{MODULE}.py"])
+
+
+@pytest.mark.parametrize("edit", [("max", "min"), ("2.0", "3.0"), ("south", "up"), ("= 1", "= 2"), ('"0123', '"3210')])
+def test_an_edited_class_is_other_code_and_does_not_replace_the_stored_one(edit):
+    files, edited = files_of(CELL), files_of(CELL.replace(*edit))
+    assert files.keys() & edited.keys() == {f"{MODULE}.py"}
+    assert files[f"{MODULE}.py"] != edited[f"{MODULE}.py"]
