@@ -15,7 +15,7 @@ from metisfl_cli.parameters import parameters_option
 from metisfl_cli.projects.conversations import DEFAULT_LANGUAGE_MODEL
 from metisfl_cli.projects.names import plain_name
 from metisfl_cli.projects.pretrained import DEFAULT_NETWORK
-from metisfl_cli.projects.private import FORM_FILE, Privacy
+from metisfl_cli.projects.private import Privacy
 from metisfl_cli.projects.tables import Choices, category_option
 from metisfl_cli.projects.template import (
     DEFAULT_NAME,
@@ -179,6 +179,8 @@ def new(
       metisfl new assistant --data north.jsonl --data south.jsonl --pretrained
       metisfl new moved --from my-flower-app --sites 10
     """
+    from metisfl.project.form import FORM_FILE, comment_on
+
     accept = sorted(set(accept))
     if app_folder or sites or own_aggregation is not None:
         _move_app(folder, app_folder, sites, own_aggregation, accept)
@@ -192,10 +194,21 @@ def new(
     template = _chosen_template(framework, data, target, task, parameters, pretrained, choices, privacy)
     contents = {file: text.encode() for file, text in template.files(federation_name(folder), accept).items()}
     contents |= template.binary_files
-    for file in contents:
-        if (folder / file).exists():
-            raise click.UsageError(f"{folder} already has a {file}; choose another folder")
     try:
+        advice = "choose another folder"
+        if privacy and privacy.form:
+            contents["federation.yaml"] = comment_on(privacy.form).encode() + contents["federation.yaml"]
+            # A corrected form is applied in its folder, where most files would be written as they are.
+            kept = {file for file in contents if (folder / file).is_file() and file != "federation.yaml"}
+            contents = {
+                file: content
+                for file, content in contents.items()
+                if file not in kept or (folder / file).read_bytes() != content
+            }
+            advice = f"to write it again from {FORM_FILE}, remove it, or rename it if you have edited it"
+        for file in contents:
+            if (folder / file).exists():
+                raise click.UsageError(f"{folder} already has a {file}; {advice}")
         folder.mkdir(parents=True, exist_ok=True)
         for file, content in contents.items():
             (folder / file).write_bytes(content)

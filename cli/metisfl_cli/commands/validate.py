@@ -36,6 +36,7 @@ def _validate(path: Path) -> int:
     """Check one Federation file, print the result, and return the exit status for it."""
     from metisfl.display.formatting import shape
     from metisfl.federation.default_masks import for_new_study
+    from metisfl.project.form import check_form
     from metisfl.spec import FederationFile, SpecError
     from metisfl.spec.loading import federation_file
     from metisfl.spec.pod_schema import PodSchema
@@ -44,6 +45,7 @@ def _validate(path: Path) -> int:
         path = federation_file(path)
         file = FederationFile.read(path)
         federation = for_new_study(file.checked())
+        check_form(path)
     except SpecError as error:
         for problem in error.problems:
             click.echo(f"{path}: {problem}")

@@ -13,7 +13,6 @@ import click
 from metisfl.host.files import decoded
 from metisfl_cli.projects.pretrained import WEIGHTS_FILE
 
-FORM_FILE = "public-facts.yaml"
 NEEDS_PRETRAINED = "with --epsilon, images and texts need --pretrained, because noise would ruin a larger model"
 
 _INTRODUCTION = """\

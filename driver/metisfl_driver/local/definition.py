@@ -12,6 +12,7 @@ from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
 from metisfl.launcher.parent import temporary_folder
 from metisfl.project import RUNS_FOLDER
+from metisfl.project.form import check_form
 from metisfl.project.study import Study
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.loading import federation_file
@@ -69,11 +70,13 @@ class Definition:
     def read(cls, file: Path, overrides: Iterable[str] = (), *, to_train: bool = True) -> Definition:
         """Read a Federation file, or federation.yaml in a folder. Raises DefinitionError.
 
-        The initial model, which may exist only in a cluster, is looked for only `to_train`.
+        The initial model, which may exist only in a cluster, is looked for only `to_train`, and so is an edited form.
         """
         try:
             file = federation_file(file)
             definition = cls.of(FederationFile.read(file), file.absolute().parent, overrides, to_train=to_train)
+            if to_train:
+                check_form(file)
             return replace(definition, file=file.absolute())
         except SpecError as error:
             raise DefinitionError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error

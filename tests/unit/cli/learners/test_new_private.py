@@ -16,6 +16,7 @@ from metisfl.spec import FederationFile
 from metisfl_cli.commands.price import price_lines
 from metisfl_cli.main import main
 from metisfl_cli.trial.learner import first_charge, initial_model, trained_on_one_batch
+from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.local import LocalTerms, local_context
@@ -236,3 +237,33 @@ def test_the_price_needs_public_rows():
     rows().to_csv("a.csv")
     result = CliRunner().invoke(main, ["price", "--data", "a.csv", "--target", "y"])
     assert (result.exit_code, "--public" in result.output) == (2, True)
+
+
+def test_a_project_is_refused_until_its_corrected_form_is_applied():
+    def validate():
+        return CliRunner().invoke(main, ["validate", "project"])
+
+    fill_in(smoker="No, Yes")
+    new([rows()], "--epsilon", "3")
+    FORM.write_text(f"# A remark is no edit.\n\n{FORM.read_text()}", newline="\r\n")
+    assert validate().exit_code == 0
+
+    fill_in(smoker="no, yes")
+    assert (validate().exit_code, "public-facts.yaml was edited" in validate().output) == (1, True)
+    with pytest.raises(DefinitionError, match="To apply the edit, remove this file, and repeat `metisfl new`"):
+        Definition.read(Path("project"))
+    assert "to write it again from public-facts.yaml, remove it" in new([rows()], "--epsilon", "3", exit_code=2)[0]
+
+    Path("project/federation.yaml").unlink()
+    _, spec = new([rows()], "--epsilon", "3")
+    assert spec.table.columns[1].values == ["no", "yes"]
+    assert validate().exit_code == 0
+
+
+def test_a_corrected_form_does_not_replace_an_edited_file():
+    fill_in()
+    new([rows()], "--epsilon", "3")
+    Path("project/learner.py").write_text("# my own")
+    Path("project/federation.yaml").unlink()
+    assert "already has a learner.py" in new([rows()], "--epsilon", "3", exit_code=2)[0]
+    assert Path("project/learner.py").read_text() == "# my own"
