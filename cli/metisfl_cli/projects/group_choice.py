@@ -40,10 +40,10 @@ def require_choice_of_groups(
     }
     if (found := find_recognised_groups(candidates, inputs, rows.target)) is None:
         return
-    how_much = "far more" if math.isinf(found.factor) else f"{found.factor:.1f} times as much"
+    times = "many" if math.isinf(found.factor) else f"{found.factor:.1f}"
     raise click.ClickException(
-        f"a model can recognise the rows with the same '{found.name}': a quick fit errs {how_much} for a new "
-        f"'{found.name}' as for one that it was trained on. Run the command again with one of these:\n"
+        f"a model can recognise the rows with the same '{found.name}': a quick fit errs {times} times as much for "
+        f"a new '{found.name}' as for one that it was trained on. Run the command again with one of these:\n"
         f"  --person {shlex.quote(found.name)}, to hold out whole groups, if the model will predict for new persons "
         "or places\n"
         "  --no-person, to hold out single rows, if it will only predict for those in these files"

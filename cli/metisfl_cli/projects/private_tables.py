@@ -51,7 +51,10 @@ def declare_for_sites(
     if target is None or choices.time:
         raise click.UsageError("--epsilon needs --target, and --time needs --public to take its date from the rows")
     try:
-        found = [headings_and_rows(file, FileOptions().overridden_by(parameters)) for file in files]
+        found = [
+            headings_and_rows(file, FileOptions().overridden_by(choices.parameters_of(file, parameters)))
+            for file in files
+        ]
         names = list({comparable(name): name for headings, _ in found for name in headings}.values())
         target = spelled_as_in(names, target)
         texts = [spelled_as_in(names, name) for name in choices.texts]

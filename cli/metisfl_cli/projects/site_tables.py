@@ -19,6 +19,7 @@ from metisfl.spec.table import ColumnType, DatePart, TableSpec, comparable
 from metisfl.tables.date_parts import part_of
 from metisfl.tables.preparation import is_missing
 from metisfl.text import listed
+from metisfl_cli.projects.coding_checks import check_codings
 from metisfl_cli.projects.copies import with_rule_from_rows
 from metisfl_cli.projects.dates import with_date_parts
 from metisfl_cli.projects.division import Division, choose_division
@@ -116,7 +117,9 @@ def draft_for_sites(
         return draft_again(choices._replace(texts=free_texts))
 
     try:
-        drafts, mappings, mapped = _with_one_spelling(drafts, parameters)
+        given = {file: choices.parameters_of(file, parameters) for file in files}
+        options = {file: FileOptions().overridden_by(own) for file, own in given.items()}
+        drafts, mappings, mapped = _with_one_spelling(drafts, options.values())
         table = _merge_drafts(drafts, notes, choices.accept)
         if target is None:
             names = listed((column["name"] for column in table["columns"]), 30) or "none that can be used"
@@ -125,15 +128,15 @@ def draft_for_sites(
         found_parameters = {file: formats[file] | mappings[file] for file in files}
         table = with_common_values(table, list(drafts.values()), notes.add)
         check_draft(with_listed_numbers(table), listed(map(str, files)))
-        all_parameters = {file: {**parameters, **found_parameters[file]} for file in files}
+        all_parameters = {file: given[file] | found_parameters[file] for file in files}
         rows = _read_files(table, drafts, all_parameters, choices)
         rows_of_files = dict(zip(files, rows, strict=True))
-        options = {file: FileOptions().overridden_by(own) for file, own in all_parameters.items()}
         spread = spread_dates(table, rows)
         if choices.time and "time" not in table:
             table = with_spread_time(table, spread, choices.time)
         _discard_refuted_notes(table, rows_of_files, notes)
         without_target = describe_missing_targets(table, drafts, rows_of_files, options)
+        check_codings(table, rows_of_files, options, choices.accept, notes)
         table = _with_rare_class_last(_without_constant_inputs(table, rows, notes), rows)
 
         described = [*choices.categories, *choices.excluded, *_time_columns(table)]
@@ -401,7 +404,7 @@ def _draft_each_file(
         file: unchecked_draft(
             file,
             target,
-            parameters,
+            choices.parameters_of(file, parameters),
             partial(notes.add, file=file),
             with_person=not choices.no_person,
             with_limits=True,
@@ -428,7 +431,7 @@ def _without_columns(drafted: Draft, keys: Collection[str]) -> Draft:
 
 
 def _with_one_spelling(
-    drafts: Mapping[Path, Draft], parameters: Mapping[str, str]
+    drafts: Mapping[Path, Draft], options: Collection[FileOptions]
 ) -> tuple[dict[Path, Draft], dict[Path, dict[str, str]], list[str]]:
     """Return the drafts with one spelling of yes and no in each column, the parameters that map the others, and the
     quoted names of these columns."""
@@ -437,12 +440,11 @@ def _with_one_spelling(
         for file, drafted in drafts.items()
     }
     target = next(iter(drafts.values())).table.get("target", "")
-    own_options = FileOptions().overridden_by(parameters)
     found: dict[Path, dict[str, str]] = {file: {} for file in drafts}
     mapped: list[str] = []
     for key in dict.fromkeys([comparable(target), *(key for own in columns.values() for key in own)]):
         respelled, mappings = with_one_pair({file: own[key] for file, own in columns.items() if key in own})
-        if not mappings or own_options.of(key).values or len(mapped) == _MOST_MAPPINGS:
+        if not mappings or any(own.of(key).values for own in options) or len(mapped) == _MOST_MAPPINGS:
             continue
         for file, column in respelled.items():
             columns[file][key] = column

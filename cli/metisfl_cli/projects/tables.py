@@ -44,6 +44,13 @@ class Choices(NamedTuple):
     needs_bounds: bool = False
     """Whether numbers get the bounds of the rows, which must then be public."""
 
+    file_parameters: Mapping[Path, Mapping[str, str]] = {}
+    """The parameters that apply to only one file."""
+
+    def parameters_of(self, file: Path, shared: Mapping[str, str]) -> dict[str, str]:
+        """Return all parameters that the user has given for a file."""
+        return {**shared, **self.file_parameters.get(file, {})}
+
 
 def draft_table(
     file: Path, target: str | None, parameters: Mapping[str, str], categories: Sequence[str] = ()

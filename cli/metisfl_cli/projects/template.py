@@ -190,9 +190,12 @@ def for_table(
     """
     require("tables", *TABLES)
     from metisfl.spec.table import ColumnType
+    from metisfl_cli.projects.file_parameters import split_parameters
     from metisfl_cli.projects.private_tables import declare_for_sites
     from metisfl_cli.projects.site_tables import draft_for_sites
 
+    parameters, file_parameters = split_parameters(parameters, files)
+    choices = choices._replace(file_parameters=file_parameters)
     target_type = ColumnType(TASKS[task]) if task else None
     learners = _DIVIDING_LEARNERS if len(files) == 1 else 1
     form = privacy.form if privacy else None
@@ -216,6 +219,7 @@ def for_table(
 
     rows_per_learner = sum(rows) // (len(files) * division.learners)
     commands = ("metisfl predict trained TABLE -o predictions.csv", "metisfl evaluate trained TABLE", _EXPORT_RESULT)
+    own_parameters = {file: file_parameters[file] | own_parameters.get(file, {}) for file in files}
     with_data = {
         "held_out=0.2": f"held_out={division.held_out}",
         "NEVER_NEGATIVE = False": f"NEVER_NEGATIVE = {is_never_negative}",

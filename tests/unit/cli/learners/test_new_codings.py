@@ -9,6 +9,7 @@ import pytest
 
 from metisfl.spec import FederationFile
 from metisfl_cli.learners import learners_of
+from metisfl_cli.projects.codings import missing_codes
 from metisfl_learner.tasks.local import local_context
 from tests.unit.cli.learners.new_tables import new
 
@@ -41,6 +42,83 @@ def read_by_sites(name):
     """Return a column as each learner of the project reads it, without missing values."""
     learners = learners_of(FederationFile.read(Path("project/federation.yaml")).checked())
     return [list(local_context(terms, {}).table(terms.parameters["data"]).frame[name].dropna()) for terms in learners]
+
+
+@pytest.mark.parametrize(
+    ("values", "codes"),
+    [
+        (PRESSURE, [-99]),
+        (PRESSURE, [-99, 999]),
+        (PRESSURE, [997, 998, 999]),
+        (PRESSURE, [-1]),
+        (PRESSURE, [32767]),
+        (X, [99.9]),
+        (INCOME, [-9]),
+        (ILL, [9]),
+        (1 + ROW % 5, [9]),
+    ],
+)
+def test_repeated_numbers_far_from_all_others_are_codes(values, codes):
+    found = missing_codes(np.concatenate([values, np.repeat(codes, 5), [np.nan]]))
+    assert found == (codes, 5 * len(codes), values.min(), values.max())
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        [*PRESSURE, 999],
+        [*PRESSURE + 1000, *[0] * 100],
+        [*range(18, 100), 99, 99],
+        [*INCOME, *[999] * 9],
+        [*INCOME, *[2 * INCOME.max()] * 9],
+        ROW % 3 - 1,
+        ROW % 10,
+        [0, 99] * 9,
+        [1, 10, 100, 1000] * 9,
+        [np.nan] * 9,
+    ],
+    ids=["once", "zeros", "ages", "among others", "a cap", "signs", "digits", "two values", "doses", "empty"],
+)
+def test_other_numbers_are_no_codes(values):
+    assert missing_codes(np.array(values, float)) is None
+
+
+def test_a_code_in_an_input_gets_a_note_that_names_it_as_it_is_written():
+    frames = [table(ILL, pressure=np.where(ROW % 25, PRESSURE, 999))]
+    said, _ = new(frames, "-p", "table.factor.pressure=0.133")
+    assert "column 'pressure' may have a code for missing values: 16 rows have 999" in said
+    assert advised(said) == ["--parameters=table.missing.pressure=999"]
+
+
+@pytest.mark.parametrize("pair", [(1, 2), (-1, 1), (2, 4)])
+def test_two_codings_of_the_classes_are_refused_until_one_file_is_mapped(pair):
+    frames = [table(ILL), table(np.take(pair, ILL)), table(ILL)]
+    said, _ = new(frames, exit_code=1)
+    assert f"TargetValuesDiffer: the target 'y' has {pair[0]} and {pair[1]} in " in said
+    assert advised(said) == [f"--parameters=b.csv:table.values.y={pair[0]}->0|{pair[1]}->1"]
+    _, spec = new(frames, *advised(said))
+    assert spec.table.columns[1].values == ["0", "1"]
+    assert read_by_sites("y") == [list(map(str, ILL))] * 3
+
+
+@pytest.mark.parametrize(
+    "classes", [[(0, 1), (0, 2)], [(0, 1), (1, 2), (0, 2)], [(0, 1), (1, 2), (0, 1, 2)], [(1,), (1, 2)]]
+)
+def test_sites_can_lack_a_class(classes):
+    assert "table.values" not in new([table(np.resize(own, 400)) for own in classes])[0]
+
+
+def test_two_codings_of_an_input_get_a_note():
+    frames = [table(PRESSURE, sex=ILL), table(PRESSURE, sex=ILL + 1)]
+    said, _ = new(frames)
+    assert "column 'sex' may have two codings" in said
+    Path("project").rename("first")
+    assert "Note" not in new(frames, *advised(said))[0]
+    assert read_by_sites("sex") == [list(map(str, ILL))] * 2
+
+
+def test_a_parameter_for_an_unknown_file_is_refused():
+    assert "'z.csv' must name one of the files" in new([table(ILL)], "-p", "z.csv:table.decimal=.", exit_code=2)[0]
 
 
 @pytest.mark.parametrize(("answer", "classes"), [(0, ["AS", "EU", "NA"]), (1, ["AS", "EU"])])
