@@ -22,8 +22,9 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Terms:
-    """The controller's response to Join, without the lease and the controller's capabilities, which may differ between
-    connections. A learner that joins again keeps its instance and its results only if the terms are equal."""
+    """The controller's response to Join, without the lease and most of the controller's capabilities, which may differ
+    between connections. A learner that joins again keeps its instance and its results only if the terms are equal.
+    """
 
     learner_id: str
     federation: str
@@ -56,6 +57,8 @@ class Terms:
     learners_add_noise: bool = field(default=False, compare=False, kw_only=True)
     """Whether the federation's learners train with differential privacy. Unlike `differential_privacy`, it is also set
     for evaluators. Not compared, as it only decides which counts are sent."""
+    reads_fine_scores: bool = field(default=False, compare=False, kw_only=True)
+    """Whether the controller has the capability FineScores. Not compared, so that its upgrade restarts no learner."""
     statistics: str = ""
     """The statistics of the table as JSON, once they are known."""
     preparation: str = field(default="", kw_only=True)
@@ -90,6 +93,7 @@ class Terms:
             has_contributed=response.has_contributed,
             has_sites=response.has_sites,
             learners_add_noise=response.HasField("differential_privacy"),
+            reads_fine_scores=pb.CAPABILITY_FINE_SCORES in response.capabilities,
             seed=response.seed if response.HasField("seed") else None,
             evaluator=response.evaluator,
             transport=transport,

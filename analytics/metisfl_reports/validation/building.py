@@ -5,10 +5,12 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from metisfl.api.documents import CalibrationBin, MetricValue, NetBenefit, ValidationDocument, ValidationRow
+from metisfl.api.documents import CalibrationBin, Estimate, MetricValue, NetBenefit, ValidationDocument, ValidationRow
 from metisfl.disclosure.counts import is_small
+from metisfl.metrics import roc
 from metisfl.metrics.intervals import OF_CELLS, Estimator, Interval
-from metisfl.metrics.validation import RISKS, THRESHOLDS, Floats, Grouping, ValidationSums
+from metisfl.metrics.pooled import AUC
+from metisfl.metrics.validation import FINE, RISKS, SCORES, THRESHOLDS, Floats, Grouping, ValidationSums
 from metisfl_reports.validation.subgroups import Values, subgroup_rows
 
 _PREFERRED_THRESHOLDS = (0.5, 0.1, 0.2, 0.05, 0.3, 0.8, 0.02, 0.4, 0.7, 0.9, 0.6, 0.15, 0.01, 0.95)
@@ -35,6 +37,8 @@ def validation_of(
         return document.with_note(note)
 
     subgroups, notes = subgroup_rows(sums, values, grouping, document.min_count, is_own_data)
+    if SCORES in sums and FINE not in sums and roc.are_coarse(sums[SCORES]):
+        notes.append("the scores are too close together for the bins of a site that is not upgraded, so auc is inexact")
     has_classes = estimator.fewest("classes") >= document.min_count
     bins = [_merged_bins(risks, document.min_count) for risks in sums.get(RISKS, ()) if has_classes]
     # If the predicted class has no threshold of its own, its cells could differ by a few from another threshold's.
@@ -55,15 +59,24 @@ def validation_of(
 def with_intervals(
     metrics: Sequence[MetricValue], validations: Sequence[ValidationDocument], source: str
 ) -> list[MetricValue]:
-    """Give each metric its interval, unless the learner's code means something else by that name."""
+    """Give each metric its interval, unless the learner's code means something else by that name.
+
+    A pooled AUC also takes the validation's value, which orders the scores within a bin if that matters.
+    """
     overall = next((each.overall for each in validations if each.source == source), None)
     described = []
     for metric in metrics:
         estimate = overall.metrics.get(metric.name) if overall and overall.examples == metric.examples else None
-        if estimate is not None and math.isclose(estimate.value, metric.value, rel_tol=1e-4, abs_tol=1e-6):
+        if estimate is not None and metric.name == AUC and metric.pooled and not _agrees(estimate, metric):
+            metric = metric.model_copy(update={"value": estimate.value})
+        if estimate is not None and _agrees(estimate, metric):
             metric = metric.model_copy(update={"lower": estimate.lower, "upper": estimate.upper})
         described.append(metric)
     return described
+
+
+def _agrees(estimate: Estimate, metric: MetricValue) -> bool:
+    return math.isclose(estimate.value, metric.value, rel_tol=1e-4, abs_tol=1e-6)
 
 
 def site_rows(sites: Mapping[str, tuple[int, int, Mapping[str, Interval]]], site_count: int) -> list[ValidationRow]:

@@ -10,7 +10,7 @@ import numpy as np
 
 from metisfl.api.documents import ValidationRow
 from metisfl.metrics.intervals import Estimator
-from metisfl.metrics.validation import CROSSED, MOMENTS, SCORES, SUBGROUPS, Floats, Grouping, ValidationSums
+from metisfl.metrics.validation import CROSSED, OF_EACH_SUBGROUP, SUBGROUPS, Floats, Grouping, ValidationSums
 
 type Values = Sequence[tuple[str, str]]
 
@@ -44,7 +44,7 @@ def subgroup_rows(
     sums: ValidationSums, values: Values, grouping: Grouping, min_count: int, is_own_data: bool
 ) -> tuple[list[ValidationRow], list[str]]:
     """Return the rows that may be shown, and notes on what is left out. `sums` are merged by `grouping`."""
-    names = [name for name in (MOMENTS, SCORES) if SUBGROUPS + name in sums]
+    names = [name for name in OF_EACH_SUBGROUP if SUBGROUPS + name in sums]
     of_groups = zip(*(sums[SUBGROUPS + name] for name in names), strict=True)
     rows: list[ValidationRow] = []
     notes = []

@@ -7,7 +7,9 @@ from functools import partial
 import numpy as np
 
 from metisfl.api.documents import ValidationDocument
+from metisfl.metrics import roc
 from metisfl.metrics.validation import (
+    FINE,
     MOMENTS,
     PAIRS,
     RISKS,
@@ -94,7 +96,7 @@ class _Validation:
             raise NoTotalError(f"{sites} offered no sums, or those of another model; {needed}")
         if self.parts.keeping and self.source is MetricSource.EVALUATORS:
             raise NoTotalError("evaluators have no masks, and not all sites allow metricDetails")
-        return await self._total({MOMENTS, SCORES, RISKS})
+        return await self._with_fine_scores(await self._total({MOMENTS, SCORES, RISKS}))
 
     async def _subgroups(self, values: Values, min_count: int) -> tuple[ValidationSums, Grouping]:
         """Return the sums of subgroups, merged before anything but their sizes is read. Raises NoTotalError."""
@@ -108,7 +110,16 @@ class _Validation:
         is_masked = self.spec.scheme.facts.masked and self.source is MetricSource.LEARNERS
         grouping = merged_by_sites(values, sites, self.masked.least_sites if is_masked else 1)
         grouping = merged_by_persons(grouping, (await self._total({SIZES}, grouping))[SIZES], min_count)
-        return await self._total({SUBGROUPS + MOMENTS, SUBGROUPS + SCORES, PAIRS}, grouping), grouping
+        sums = await self._total({SUBGROUPS + MOMENTS, SUBGROUPS + SCORES, PAIRS}, grouping)
+        return await self._with_fine_scores(sums, SUBGROUPS, grouping), grouping
+
+    async def _with_fine_scores(
+        self, sums: ValidationSums, prefix: str = "", grouping: Grouping = ()
+    ) -> ValidationSums:
+        """Add the fine histograms to a total. They say more about single examples, so only an AUC's need opens them."""
+        if prefix + FINE in self.parts.offer.shapes and roc.are_coarse(sums[prefix + SCORES]):
+            return {**sums, **await self._total({prefix + FINE}, grouping)}
+        return sums
 
     async def _total(self, names: Set[str], grouping: Grouping = ()) -> ValidationSums:
         """Return the total of those of these sums that all learners offer, merged by `grouping`."""

@@ -16,6 +16,7 @@ from metisfl.metrics import roc
 from metisfl.metrics.validation import (
     CLASS_TERMS,
     CLASSIFIER_TERMS,
+    FINE,
     LARGEST_LOGIT,
     MOMENTS,
     POSITIONS,
@@ -85,6 +86,12 @@ class _Linearised(NamedTuple):
 
     inflation: float = 1.0
     """By how much the variance is larger than that of the terms, if these only approximate the influence."""
+
+    further_variance: float = 0.0
+    """The variance of the influences of which the terms say nothing."""
+
+    doubt: float = 0.0
+    """By how much the examples' true value may differ from `value`, because their sums are too coarse."""
 
 
 class Estimator:
@@ -161,11 +168,15 @@ class Estimator:
         if scale is _LOGIT and not 1e-12 < value < 1 - 1e-12:
             return extreme_interval(value, persons)
         variance = metric.inflation * float(metric.influence @ self._moments @ metric.influence)
+        variance += metric.further_variance
         if variance <= 0 or (scale is _LOG and value <= 0):
             return None
         error = math.sqrt(variance * persons / (persons - 1)) * scale.derivative(value)
         centre, margin = scale.forward(value), student_quantile(persons - 1) * error
-        return Interval(value, scale.back(centre - margin), scale.back(centre + margin), error)
+        lower, upper = scale.back(centre - margin), scale.back(centre + margin)
+        if metric.doubt:
+            lower, upper = max(lower - metric.doubt, 0.0), min(upper + metric.doubt, 1.0)
+        return Interval(value, lower, upper, error)
 
     def _mean_of_ratios(self, *ratios: tuple[Floats, Floats]) -> _Linearised | None:
         """Return the mean of some ratios of terms. As in scikit-learn, 0 / 0 is 0."""
@@ -213,7 +224,7 @@ class Estimator:
         histograms = {index: counts.reshape(2, -1) for index, counts in enumerate(self._sums[SCORES])}
         histograms = {index: counts for index, counts in histograms.items() if counts.any(axis=1).all()}
         if histograms:
-            yield "auc", self._mean_of_fits({index: _auc(counts) for index, counts in histograms.items()})
+            yield "auc", self._mean_auc(histograms)
         if not self._total(self._terms["log_loss"]):  # The scores only rank the examples.
             return
         log_loss = self._mean_of_ratios((self._terms["log_loss"], row))
@@ -225,6 +236,27 @@ class Estimator:
                 yield SLOPE + label, self._mean_of_fits({index: slope})
             ratio = self._mean_of_ratios((column["actual"], column["risk"]))
             yield OBSERVED_EXPECTED + label, ratio and ratio._replace(basis=column["actual"])
+
+    def _mean_auc(self, histograms: Mapping[int, Floats]) -> _Linearised:
+        """Return the mean AUC of some columns. Where their bins are too wide, the fine histograms divide them."""
+        fits = {}
+        deviations = doubt = 0.0
+        for index, counts in histograms.items():
+            if roc.are_coarse(counts) and FINE in self._sums:
+                parts = roc.divided(counts, self._sums[FINE][index])
+                value, influences = _auc(parts.reshape(2, -1))
+                influences = influences.reshape(parts.shape)
+                by_bin = (parts * influences).sum(axis=2) / np.maximum(counts, 1)
+                fits[index] = value, by_bin
+                # No term tells how alike a person's examples are within a bin, so they count as equal.
+                actual = self._columns[index]["actual"]
+                repeats = [self._total(each) / self._effective(each) for each in (self._row - actual, actual)]
+                deviations += math.sqrt((parts * (influences - by_bin[..., None]) ** 2).sum(axis=(1, 2)) @ repeats)
+            else:
+                fits[index] = _auc(counts)
+                doubt += roc.tied_share(counts) / 2 if roc.are_coarse(counts) else 0.0
+        auc = self._mean_of_fits(fits)
+        return auc._replace(further_variance=(deviations / len(fits)) ** 2, doubt=doubt / len(fits))
 
     def _mean_of_fits(self, fits: Mapping[int, tuple[float, Floats]]) -> _Linearised:
         """Return the mean of some columns' values, each given with the influence of an example in each bin.
@@ -290,13 +322,18 @@ def _slope(counts: Floats) -> tuple[float, Floats] | None:
 
 
 def mean_interval(values: Floats, persons: NDArray[Any] | None = None) -> Interval | None:
-    """Return the mean of one value for each example, or None if there are fewer than two persons."""
+    """Return the mean of one value for each example, or None if there are fewer than two persons.
+
+    Student's t has Satterthwaite's degrees of freedom. They are few if a few persons make up most of the variance, as
+    the events do in an AUC or a log loss.
+    """
     owners = np.arange(len(values)) if persons is None else np.unique(persons, return_inverse=True)[1]
     effective = len(values) ** 2 / np.square(np.bincount(owners)).sum()
     if effective < 1.5:
         return None
     mean = float(values.mean())
-    variance = np.square(np.bincount(owners, values - mean)).sum() * effective / (effective - 1)
-    error = math.sqrt(variance) / len(values)
-    margin = student_quantile(effective - 1) * error
+    squares = np.square(np.bincount(owners, values - mean))
+    error = math.sqrt(squares.sum() * effective / (effective - 1)) / len(values)
+    freedom = float(2 * len(squares) * squares.mean() ** 2 / squares.var()) if squares.var() else math.inf
+    margin = student_quantile(min(effective - 1, freedom)) * error
     return Interval(mean, mean - margin, mean + margin, error)

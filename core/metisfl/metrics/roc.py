@@ -13,6 +13,15 @@ BINS = 1024
 _LARGEST_LOGIT = 1e6
 """The largest logit with a bin of its own. Linear models that take large steps have logits in the thousands."""
 
+_PARTS = 64
+"""The number of equal parts into which a fine histogram divides each bin."""
+
+_MOST_TIES = 0.05
+"""If a smaller share of the pairs lies within single bins, their order changes an AUC by about 0.001 at most."""
+
+_LEAST_OWN_SHARE = 0.95
+"""A bin is divided only if it has this share of each class's examples in its cells of the fine histogram."""
+
 
 def histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> NDArray[np.float64]:
     """Return the histogram of the logits whose target is 0, followed by that for target 1, with the shape (2 · BINS,).
@@ -27,6 +36,38 @@ def histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> ND
 
 def bins_of(logits: NDArray[np.float64]) -> NDArray[np.int64]:
     return np.asarray(np.clip(_positions(logits), 0, BINS - 1), np.int64)
+
+
+def fine_histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Return histograms like `histograms_of`, but of the parts of bins, and wrapped around after BINS parts.
+
+    Every 16th bin therefore has the same cells. That resolves any narrow range of scores, which need not be known.
+    """
+    parts = np.asarray(np.clip(_positions(logits) * _PARTS, 0, BINS * _PARTS - 1), np.int64)
+    return np.bincount(targets * BINS + parts % BINS, minlength=2 * BINS).astype(np.float64)
+
+
+def tied_share(histograms: NDArray[np.float64]) -> float:
+    """Return the share of the pairs of a negative and a positive example that lie in one bin, for one label."""
+    negative, positive = histograms.reshape(2, BINS)
+    return float(negative @ positive / max(negative.sum() * positive.sum(), 1))
+
+
+def are_coarse(histograms: NDArray[np.float64]) -> bool:
+    """Return whether the bins are too wide for the AUC of any of these labels, each of which has 2 · BINS values."""
+    return any(tied_share(of_label) > _MOST_TIES for of_label in histograms.reshape(-1, 2 * BINS))
+
+
+def divided(histograms: NDArray[np.float64], fine: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Return one label's examples in each part of each bin, with the shape (2, BINS, parts).
+
+    If other bins have too many of the examples in a bin's cells, its own stay together in its first part.
+    """
+    counts = histograms.reshape(2, BINS, 1)
+    cells = np.tile(fine.reshape(2, -1, _PARTS), (1, _PARTS, 1))
+    totals = cells.sum(axis=2, keepdims=True)
+    is_clear = (counts >= _LEAST_OWN_SHARE * totals).all(axis=0)
+    return np.asarray(counts * np.where(is_clear, cells / np.maximum(totals, 1), np.arange(_PARTS) == 0))
 
 
 def bin_centres() -> NDArray[np.float64]:

@@ -4,13 +4,14 @@ Sums are arrays by name, which add up over sites. A *column* is the second of tw
 
     moments  (terms, terms)           the products of each person's totals of the terms below, summed over persons
     scores   (columns, 2 · roc.BINS)  the histograms of `roc`
+    fine     (columns, 2 · roc.BINS)  its fine histograms, which order the scores within a bin
     risks    (columns, 5, bins)       between consecutive THRESHOLDS: the examples, their risks and their events, and
                                       the `_person_shares` of the events and of the other examples
 
 A metric is a function of the terms' totals, which are the first row of `moments`. The other rows give its variance by
 person, whatever the pooled values turn out to be, so one pass over the examples is enough.
 
-Subgroups have the first two, with SUBGROUPS before the name, and a first axis for each value of each category.
+Subgroups have the first three, with SUBGROUPS before the name, and a first axis for each value of each category.
 """
 
 import json
@@ -33,7 +34,11 @@ type Grouping = Sequence[list[list[int]]]
 """For each category, its subgroups, each with the indices of its values."""
 
 MOMENTS, SCORES, RISKS = "moments", "scores", "risks"
+FINE = "fine"
+"""Only the AUC of scores in a narrow range needs this sum, and peers without the capability FineScores lack it."""
+
 SUBGROUPS = "subgroups."
+OF_EACH_SUBGROUP = (MOMENTS, SCORES, FINE)
 SITES = f"{SUBGROUPS}sites"
 """The number of sites that have each value, with the shape (values,)."""
 
@@ -136,7 +141,7 @@ def _sums(outcomes: Outcomes, groups: int) -> dict[str, Floats]:
 
     logits = outcomes.logits if fits(len(CLASS_TERMS + SCORE_TERMS)) else None
     terms = [np.ones(count), outcomes.targets == outcomes.predicted, outcomes.log_losses]
-    scores = []
+    scores, fine = [], []
     for index, label in enumerate(outcomes.columns if fits(len(CLASS_TERMS)) else ()):
         actual, predicted = outcomes.targets == label, outcomes.predicted == label
         terms += [actual, predicted, actual & predicted]
@@ -148,10 +153,12 @@ def _sums(outcomes: Outcomes, groups: int) -> dict[str, Floats]:
         powers = [u, u * u, u * u * u]
         terms += [risk, *powers, *(actual * power for power in powers)]
         scores.append(np.bincount(actual * roc.BINS + bins, minlength=2 * roc.BINS))
+        fine.append(roc.fine_histograms_of(actual, logits[:, index]))
 
     sums = {MOMENTS: _moments(terms, outcomes.persons)}
     if scores:
         sums[SCORES] = np.array(scores, np.float64)
+        sums[FINE] = np.array(fine)
     return sums
 
 
@@ -204,7 +211,7 @@ def with_merged_subgroups(sums: ValidationSums, grouping: Grouping) -> dict[str,
         merged[CROSSED] = np.zeros((len(grouping), len(grouping)))
         for (row, one), (column, other) in product(enumerate(grouping), repeat=2):
             merged[CROSSED][row, column] = all(pairs[np.ix_(*groups)].any() for groups in product(one, other))
-    for name in sums.keys() & {SUBGROUPS + MOMENTS, SUBGROUPS + SCORES, SIZES}:
+    for name in sums.keys() & {SIZES, *(SUBGROUPS + name for name in OF_EACH_SUBGROUP)}:
         merged[name] = np.array([sums[name][group].sum(axis=0) for group in chain.from_iterable(grouping)])
     return merged
 
@@ -228,7 +235,7 @@ def packed(sums: ValidationSums) -> bytes:
 def parse_shapes(text: str) -> Shapes:
     """Read the JSON of `shapes_of`, which comes from another party. Raises ValueError."""
     shapes = json.loads(text)
-    names = {MOMENTS, SCORES, RISKS, SUBGROUPS + MOMENTS, SUBGROUPS + SCORES, SITES, SIZES, PAIRS, CROSSED}
+    names = {*OF_EACH_SUBGROUP, *(SUBGROUPS + name for name in OF_EACH_SUBGROUP), RISKS, SITES, SIZES, PAIRS, CROSSED}
     if not isinstance(shapes, dict) or not shapes.keys() <= names:
         raise ValueError("these are not the sums of a validation")
     are_sizes = all(

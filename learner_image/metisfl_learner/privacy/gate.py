@@ -646,6 +646,7 @@ class Gate:
             allows_cells=self.rules.metric_details,
             allows_sums=lambda metric: self.rules.share_sums and allows(metric, masked=needs_masks),
             allows_own=lambda metric: shows_own and allows(metric, masked=False),
+            offers_fine_scores=self._terms is not None and self._terms.reads_fine_scores,
         )
         if needs_masks:
             if message.sums and self.adds_to_totals:

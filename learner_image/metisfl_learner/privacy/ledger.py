@@ -17,7 +17,7 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from metisfl import __version__, logs
-from metisfl.metrics.validation import MOMENTS
+from metisfl.metrics.validation import FINE, MOMENTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.earlier_studies import CONSENT_FIELD, RELEASE_FIELD
 from metisfl.sites.ledger import LedgerError, LedgerFile, open_ledger, read_ledger
@@ -146,7 +146,7 @@ class Ledger:
         """Record a question for a total of metrics. Blocks until the entry is on disk."""
         self._answer_kind = "maskedMetrics"
         if isinstance(question, ValidationQuestion):
-            names = ["intervals" if MOMENTS in question.shapes else "subgroups"]
+            names = ["intervals" if question.shapes.keys() & {MOMENTS, FINE} else "subgroups"]
         else:
             names = [*question.sizes, *(f"tokens of {name}" for name in question.by_tokens)]
         self.write("total", modelVersion=question.version, names=names, sites=len(question.sites))

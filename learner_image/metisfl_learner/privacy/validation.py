@@ -10,7 +10,7 @@ from metisfl.disclosure.counts import rounded_count
 from metisfl.display.intervals import supported_fields
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, OF_CELLS, SLOPE, Estimator, extreme_interval
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
-from metisfl.metrics.validation import Outcomes, packed, shapes_of, validation_sums
+from metisfl.metrics.validation import FINE, Outcomes, packed, shapes_of, validation_sums
 from metisfl.proto.v1 import controller_pb2 as pb
 
 _PERMITTED_AS = {SLOPE: CALIBRATION, OBSERVED_EXPECTED: CALIBRATION, "log_loss": "loss", "specificity": "recall"}
@@ -24,6 +24,7 @@ def validation_message(
     allows_cells: bool,
     allows_sums: Callable[[str], bool],
     allows_own: Callable[[str], bool],
+    offers_fine_scores: bool = True,
 ) -> pb.Validation:
     """Return all that the site's limits let leave, with masks or without.
 
@@ -34,8 +35,9 @@ def validation_message(
     if not sums:
         return message
     if all(map(allows_sums, _revealed_metrics(outcomes))):
-        message.shapes = json.dumps(shapes_of(sums))
-        message.sums = packed(sums)
+        offered = {name: each for name, each in sums.items() if offers_fine_scores or not name.endswith(FINE)}
+        message.shapes = json.dumps(shapes_of(offered))
+        message.sums = packed(offered)
 
     estimator = Estimator(sums)
     shows_cells = allows_cells and estimator.fewest("cells") >= min_count

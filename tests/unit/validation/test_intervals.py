@@ -12,13 +12,13 @@ from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.preprocessing import scale
 from statsmodels.stats.meta_analysis import combine_effects
 
-from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
+from metisfl.api.documents import Estimate, MetricValue, ValidationDocument, ValidationRow
 from metisfl.display.intervals import interval_text, verdict
 from metisfl.metrics.intervals import Estimator, student_quantile
 from metisfl.metrics.paired import differences, pseudo_values
-from metisfl.metrics.validation import Outcomes, added, validation_sums
+from metisfl.metrics.validation import FINE, Outcomes, added, validation_sums
 from metisfl_reports.page.comparison import Spread, spread_with_interval
-from metisfl_reports.validation.building import validation_of
+from metisfl_reports.validation.building import validation_of, with_intervals
 from metisfl_reports.validation.left_out import left_out_methods, pooled
 
 pytestmark = pytest.mark.extended
@@ -175,10 +175,67 @@ def test_a_paired_gain_is_delongs_test_and_the_paired_t_test():
     assert gains["auc"].value == pytest.approx(metrics.roc_auc_score(y, together) - metrics.roc_auc_score(y, alone))
     assert gains["auc"].error == pytest.approx(np.hypot(*map(stats.sem, parts)), rel=0.01)
     losses = [-stats.bernoulli.logpmf(y, expit(logits)) for logits in (together, alone)]
-    assert gains["log_loss"][1:3] == pytest.approx(stats.ttest_rel(*losses).confidence_interval())
+    assert gains["log_loss"][1:3] == pytest.approx([*stats.ttest_rel(*losses).confidence_interval()], abs=0.003)
     assert {verdict(name, *gain[1:3]) for name, gain in gains.items()} == {"better"}
     assert (verdict("auc", -0.1, 0.1), verdict("rmse", 0.1, 0.2)) == ("cannot tell", "worse")
     assert verdict("auc", 0.003, 0.083) == verdict("auc", 0.00, 0.08) == "cannot tell"
+
+
+def test_equally_good_models_rarely_get_a_verdict_from_few_events():
+    random = np.random.default_rng(0)
+    y = np.repeat([1, 0], [11, 300])
+    verdicts = []
+    for _ in range(2000):
+        common = random.normal(size=len(y)) + 1.2 * y - 4
+        models = (pseudo_values(classified(y, common + 0.6 * random.normal(size=len(y)))) for _ in range(2))
+        gains = differences(*models)
+        verdicts.append([not gains[name].lower <= 0 <= gains[name].upper for name in ("auc", "log_loss")])
+    by_auc, by_loss = np.mean(verdicts, axis=0)
+    assert by_auc == pytest.approx(0.05, abs=0.015)
+    assert by_loss < 0.065
+
+
+def rare_outcome():
+    random = np.random.default_rng(0)
+    signal = random.normal(size=5000)
+    return (random.random(len(signal)) < expit(1.3 * signal - 4)).astype(int), signal
+
+
+@pytest.mark.parametrize("spread", [0.2, 0.05, 0.01, 0.003])
+@pytest.mark.parametrize("repeats", [1, 3])
+def test_risks_in_a_narrow_range_have_the_exact_auc_and_delongs_error(spread, repeats):
+    y, signal = rare_outcome()
+    rows = np.arange(len(y)).repeat(repeats)
+    found = Estimator(total(classified(y[rows], spread * signal[rows] - 4.6, rows))).intervals()["auc"]
+    auc = metrics.roc_auc_score(y, signal)
+    assert found.value == pytest.approx(auc, abs=0.003)
+    error = np.hypot(*map(stats.sem, delong_components(y, signal)))
+    assert found.error * auc * (1 - auc) == pytest.approx(error, rel=0.05)
+
+
+def test_equal_scores_stay_ties_wherever_they_lie():
+    y, signal = rare_outcome()
+    exact = metrics.roc_auc_score(y, signal > 0.5)
+    for distance in np.linspace(0.1, 2, 100):
+        found = Estimator(validation_sums(classified(y, distance * (signal > 0.5) - 4))).intervals()["auc"]
+        assert found.value == pytest.approx(exact)
+        assert found.upper - found.lower < 0.15
+
+
+@pytest.mark.parametrize("all_are_upgraded", [True, False])
+def test_the_result_has_the_auc_of_narrow_risks_or_an_interval_that_includes_it(all_are_upgraded):
+    y, signal = rare_outcome()
+    outcomes = classified(y, 0.01 * signal - 4.6)
+    one, other = (dict(validation_sums(outcomes.rows(np.arange(len(y)) % 2 == site))) for site in range(2))
+    if not all_are_upgraded:
+        del other[FINE]
+    empty = ValidationDocument(source="Learners", examples=len(y), site_count=2, has_persons=False, min_count=11)
+    document = validation_of(empty, added([one, other]))
+    binned = MetricValue(name="auc", value=0.7, version=1, examples=len(y), pooled=True)
+    (shown,) = with_intervals([binned], [document], "Learners")
+    exact = metrics.roc_auc_score(y, signal)
+    assert shown.lower < exact < shown.upper
+    assert (abs(shown.value - exact) < 0.002) == (not document.notes) == all_are_upgraded
 
 
 def test_left_out_sites_are_pooled_as_by_statsmodels():

@@ -115,6 +115,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """Task.instruction."""
     CAPABILITY_WIDER_RANGES: _Capability.ValueType  # 275
     """Roster.clipping_range, Roster.clips and TaskFailure.range_exceeded."""
+    CAPABILITY_FINE_SCORES: _Capability.ValueType  # 277
+    """The sum `fine` in Validation.sums (metisfl.metrics.validation)."""
 
 class Capability(_Capability, metaclass=_CapabilityEnumTypeWrapper):
     """Features of the protocol. `metisfl/wire/capabilities.py` says in which of them peers can differ. A client in another
@@ -208,6 +210,8 @@ CAPABILITY_INSTRUCTIONS: Capability.ValueType  # 147
 """Task.instruction."""
 CAPABILITY_WIDER_RANGES: Capability.ValueType  # 275
 """Roster.clipping_range, Roster.clips and TaskFailure.range_exceeded."""
+CAPABILITY_FINE_SCORES: Capability.ValueType  # 277
+"""The sum `fine` in Validation.sums (metisfl.metrics.validation)."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
 
 class _Activity:
