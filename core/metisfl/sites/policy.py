@@ -229,7 +229,8 @@ class PolicySpec(SpecModel):
     min_examples: _Count | None = None
     """Minimum number of distinct examples behind an update, a metric or statistics. A learner with fewer held-out
     examples withholds its metrics, and continues. The floor is 11, for what leaves without masks or this site's own
-    noise. Consent to plain updates lifts that floor for training examples."""
+    noise. Consent to plain updates lifts that floor for training examples. If persons are named, the floor counts them,
+    and so does a stated limit for held-out metrics."""
 
     min_batch_size: _Count = 0
     """Minimum number of examples in one training step."""

@@ -1,4 +1,4 @@
-"""Which rows belong to the same person, for differential privacy with unit Person. The ids never leave the site."""
+"""Which rows belong to the same person, for a site's floors and for privacy with unit Person. The ids never leave."""
 
 import hashlib
 from dataclasses import dataclass, field
@@ -8,6 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.differential_privacy.randomness import PrivateRng
+from metisfl.disclosure.persons import histogram
 
 if TYPE_CHECKING:
     from metisfl_learner.tables.table import Table
@@ -97,12 +98,15 @@ class SitePersons:
 class PersonIds:
     """Collects the person ids that a learner declares or that its tables contain.
 
-    They are used only if `required` is set.
+    They are matched with the learner's rows only if `required` is set, and are otherwise only counted.
     """
 
     required: bool = False
     _table_ids: dict[bytes | None, Any] = field(default_factory=dict)
     """The ids of the tables' rows, by a digest of their `x` as it was read. The learner may reorder that in place."""
+
+    _of_tables: list[tuple[Any, Any]] = field(default_factory=list)
+    """The ids of the training rows and of the held-out rows of each table that has persons."""
 
     _declared: tuple[Any, Any] | None = None
     _inputs: tuple[Any, Any] = (None, None)
@@ -111,7 +115,9 @@ class PersonIds:
         self._declared = train, test
 
     def note_table(self, table: Table) -> None:
-        """Remember the person ids of a table's training rows and held-out rows, if ids are required."""
+        """Remember the person ids of a table's training rows and held-out rows."""
+        if table.train_persons is not None:
+            self._of_tables.append((table.train_persons, table.test_persons))
         if self.required:
             self._table_ids |= {_digest(table.train.x): table.train_persons, _digest(table.test.x): table.test_persons}
 
@@ -122,6 +128,18 @@ class PersonIds:
         """
         if self._table_ids:
             self._inputs = train, test
+
+    def histograms(self) -> tuple[NDArray[np.int64] | None, NDArray[np.int64] | None]:
+        """Return a `persons.histogram` of the training rows and one of the held-out rows, or None without ids."""
+
+        def of_side(side: int) -> NDArray[np.int64] | None:
+            if self._declared is not None and np.ndim(self._declared[side]):
+                parts = [np.asarray(self._declared[side]).astype(str)]
+            else:
+                parts = [ids[side] for ids in self._of_tables]
+            return histogram(np.concatenate(parts)) if any(map(len, parts)) else None
+
+        return of_side(0), of_side(1)
 
     def resolve(self, train_rows: int, test_rows: int) -> SitePersons | None:
         """Return the persons of the site's training rows and held-out rows, or None if they are not required.

@@ -166,7 +166,7 @@ def check_examples(rules: SiteRules, terms: Terms, examples: int) -> None:
         raise PolicyError(
             "minExamples",
             f"an update without masks or noise needs at least {least} training examples in its steps, "
-            f"{_UNLESS_LOWERED}, or the site allows plain updates",
+            f"of as many persons, {_UNLESS_LOWERED}, or the site allows plain updates",
         )
 
 
@@ -178,8 +178,8 @@ def check_statistics(rules: SiteRules, terms: Terms, rows: int | None) -> None:
         # A controller can also ask for statistics that it has called known.
         _check_consent(rules, replace(terms, statistics="", preparation=""))
     if rows is not None and rows < (least := min_rows(rules, terms)):
-        problem = f"statistics without masks or noise need at least {least} training examples, {_UNLESS_LOWERED}"
-        raise PolicyError("minExamples", problem)
+        problem = f"statistics without masks or noise need at least {least} training examples, of as many persons"
+        raise PolicyError("minExamples", f"{problem}, {_UNLESS_LOWERED}")
 
 
 def examples_in_steps(training: pb.Training, *, is_gradient_step: bool) -> int | None:

@@ -39,7 +39,7 @@ from metisfl.metrics.tokens import UNKNOWN
 from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
-from metisfl.sites.floors import MIN_COUNT
+from metisfl.sites.floors import MIN_COUNT, MIN_EXAMPLES
 from metisfl.sites.settings import SiteSettings
 from metisfl.user_code.code_digest import Code
 from metisfl.wire.layout import Buffer
@@ -177,10 +177,15 @@ class Gate:
                 "so external sites take no part in this project. Run it with learners of your own organisation",
             )
 
-    def accept_examples(self, examples: int) -> None:
-        """Check the number of training examples, before it is sent."""
+    def accept_examples(self, examples: int, persons: int | None = None) -> None:
+        """Check the number of training examples, before it is sent. The floor counts their `persons`, if known."""
         self.rules.policy.check_examples(examples)
-        self._check_floor(examples)
+        self._check_floor(min(examples, persons or examples))
+
+    def accept_persons_in_sums(self, terms: Terms, persons: int | None) -> None:
+        """Check the number of persons behind the site's column statistics, if it is known."""
+        if persons is not None and not (terms.evaluator or terms.analyses):
+            floors.check_statistics(self.rules, terms, persons)
 
     def _check_floor(self, training_examples: int) -> None:
         if self._terms is not None:
@@ -558,8 +563,9 @@ class Gate:
             "examples that it reports, and minBatchSize only to training.batchSize",
         )
 
-    def release_update(self, report: pb.TrainingReport, warn: Warn) -> None:
-        """Check an update's report, and remove from it what must not be sent. Also raises LearnerError."""
+    def release_update(self, report: pb.TrainingReport, warn: Warn, persons: int | None = None) -> None:
+        """Check an update's report, and remove from it what must not be sent. `persons` is the number of
+        persons in the training rows, if it is known. Also raises LearnerError."""
         # An aggregator's group may still run on earlier terms.
         if self.budget is not None and report.privacy.epsilon > self.budget.epsilon:
             raise LearnerError("the group has a larger privacy budget than the federation; run `metisfl join` again")
@@ -572,7 +578,7 @@ class Gate:
         self.rules.policy.drop_metrics(report, warn)
         self._check_floor(report.examples)
         # Masks do not hide the loss of a training, which a single step computes from a single batch.
-        trained_examples = min(report.examples, self._examples_in_steps or report.examples)
+        trained_examples = min(report.examples, self._examples_in_steps or report.examples, persons or report.examples)
         withhold_metrics(report, trained_examples, floors.min_training_examples(self.rules), warn)
 
         if self.rules.policy.group is None:
@@ -591,8 +597,11 @@ class Gate:
         model_digest: Callable[[], str] = str,
     ) -> None:
         """Remove from an evaluation what must not be sent. `protected` says whether updates have masks, encryption or
-        noise. `persons` is `TableAccess.held_out_persons`. `model_digest` identifies the evaluated model, which
+        noise. `persons` is `Description.held_out_persons`. `model_digest` identifies the evaluated model, which
         learners with identity keys compare before they open a total."""
+        has_trusted_noise = self.private_metrics and self.rules.trusts_noise(self.budget)
+        if persons is not None and not has_trusted_noise:
+            withhold_metrics(evaluation, int(persons.sum()), self._min_persons, warn)
         if self.private_metrics:
             without_exact_metrics = pb.Evaluation(
                 task_id=evaluation.task_id,
@@ -605,7 +614,7 @@ class Gate:
         elif self.masks_metrics:
             self._hold_for_total(evaluation, warn, model_digest())
         self.rules.policy.drop_metrics(evaluation, warn)
-        if not (self.private_metrics and self.rules.trusts_noise(self.budget)):
+        if not has_trusted_noise:
             withhold_metrics(evaluation, evaluation.examples, self.rules.floors.min_examples, warn)
         if not self.rules.share_metrics:
             evaluation.only_for_means = True
@@ -628,6 +637,8 @@ class Gate:
         """Add to a released evaluation what may leave for its validation, and keep the sums that need masks."""
         is_private = self._learners_add_noise or self.private_metrics
         if is_private or evaluation.examples < self.rules.min_examples:
+            return
+        if outcomes.persons is not None and len(np.unique(outcomes.persons)) < self._min_persons:
             return
         evaluation.validation.SetInParent()  # Even an empty one lets the result say why it has no intervals.
         if not self.rules.intervals:
@@ -721,6 +732,16 @@ class Gate:
                 if all(metric.name != calibration.AT_MOST for metric in evaluation.metrics):
                     bound = calibration.upper_bound(exact)
                     evaluation.metrics.add(name=calibration.AT_MOST, value=bound, examples=metric_sums.examples)
+
+    @property
+    def _min_persons(self) -> int:
+        """The fewest held-out persons behind a metric. A site's aggregator sees no persons, so its learners count."""
+        policy = self.rules.policy.group or self._policy
+        if policy.min_examples is not None:
+            return policy.min_examples
+        if self.masks_metrics:
+            return 0
+        return MIN_EXAMPLES if self._site.is_group_member else self.rules.floors.min_examples
 
     @property
     def _min_count(self) -> int:

@@ -463,7 +463,7 @@ def withhold_metrics(
             if not allows(metric.name):
                 del metrics[index]
             elif _fewest_examples(metric, examples) < least:
-                warn("MetricsWithheld", "metrics of fewer examples than the site policy's minExamples are not sent")
+                warn("MetricsWithheld", "metrics of fewer examples or persons than the site's minExamples are not sent")
                 del metrics[index]
 
     drop(message.metrics)

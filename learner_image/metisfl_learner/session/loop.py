@@ -296,6 +296,7 @@ class Session:
         warnings = needed.warnings
         terms = self._terms
         assert terms is not None
+        self._gate.accept_persons_in_sums(terms, needed.persons)
         gate = self._gate.begin_sums(terms, contribution.rows, self._log, warnings, needed.used_rows, needed.varies)
 
         def warn(reason: str, message: str, *, private: str = "") -> None:

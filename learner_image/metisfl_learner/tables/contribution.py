@@ -41,6 +41,7 @@ class StatisticsNeeded(BaseException):
         used_rows: Callable[[], UsedRows] | None = None,
         *,
         varies: Callable[[str], bool] = lambda column: False,
+        persons: int | None = None,
     ) -> None:
         super().__init__("the federation's statistics are not known yet")
         self.contribution = contribution
@@ -49,6 +50,8 @@ class StatisticsNeeded(BaseException):
         called from any thread."""
         self.varies = varies
         """See `SiteRows.varies`."""
+        self.persons = persons
+        """The number of persons in the rows of a site's statistics, if its table names them."""
         self.fingerprints: Sequence[pb.SourceFingerprint] = ()
         self.warnings = PendingWarnings()
         """The constructor's warnings so far. They go with the sums, because the federation may end after these."""

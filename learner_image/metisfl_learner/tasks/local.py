@@ -111,5 +111,6 @@ def local_answer(question: str, needed: StatisticsNeeded, terms: Terms, folder: 
     log = logs.logger("metisfl_learner", learner=terms.learner_id)
     gate = Gate(budgets=Budgets(folder))
     gate.accept(terms, log)
+    gate.accept_persons_in_sums(terms, needed.persons)
     sums_gate = gate.begin_sums(terms, needed.contribution.rows, log, needed.warnings, varies=needed.varies)
     return sums_gate.release_answer(question, needed.contribution.answer(question)).words().tobytes()

@@ -49,7 +49,7 @@ def admit(prepared: PreparedLearner, gate: Gate) -> PreparedLearner:
     cannot have been trained. Raises PolicyError if the policy does not let it take part with its data.
     """
     if not prepared.context.evaluator:
-        gate.accept_examples(prepared.description.train_examples)
+        gate.accept_examples(prepared.description.train_examples, prepared.description.training_persons)
         if isinstance(prepared.learner, ScriptLearner):
             gate.accept_script(prepared.learner.smallest_batch)
     if prepared.untrained is None:
@@ -131,14 +131,12 @@ class TaskSteps:
 
         # With sites, the histograms that arrive are the coordinator's own, or a steward has permitted them.
         protected = context.private_training or not (transport.scheme.facts.readable_updates or context.has_sites)
-        tables = context.tables
+        persons = self.prepared.description.held_out_persons
         digest = cache(partial(model_digest, self.task.frozen_sha256, model, self.prepared.layout))
-        self.gate.release_evaluation(
-            evaluation, context.warn, protected=protected, persons=tables.held_out_persons, model_digest=digest
-        )
+        self.gate.release_evaluation(evaluation, context.warn, protected=protected, persons=persons, model_digest=digest)
         if outcomes:
             self.gate.release_validation(evaluation, outcomes[-1], digest)
-        if tables.persons_not_counted and any(sums.name == CONFUSION_MATRIX for sums in evaluation.sums):
+        if context.tables.persons_not_counted and any(sums.name == CONFUSION_MATRIX for sums in evaluation.sums):
             context.warn(
                 "PersonsNotCounted",
                 "held-out persons have several rows, and are not in the federation's exact statistics, so a cell of "
@@ -239,7 +237,7 @@ class TaskSteps:
             self.gate.release_group_rows(task, report.used_examples, prepared.context.warn)
         else:
             report.used_examples = release_rows(usage) if paid is None else paid.used_examples
-        self.gate.release_update(report, prepared.context.warn)
+        self.gate.release_update(report, prepared.context.warn, prepared.description.training_persons)
         return trained
 
     def encode(self, trained: Trained, received: ReceivedModel) -> Result:

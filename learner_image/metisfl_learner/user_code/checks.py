@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from metisfl.metrics.pooled import CONFUSION_MATRIX, sums_of, values_of
 from metisfl.metrics.private import PREDICTIONS
@@ -64,6 +65,10 @@ class Description:
     persons: SitePersons | None = None
     """The site's persons, with unit Person. They are not sent, and the numbers of examples are those of these
     persons."""
+    training_persons: int | None = None
+    """The number of persons in the training rows, if their ids are known. It is only for the site's floors."""
+    held_out_persons: NDArray[np.int64] | None = field(default=None, compare=False)
+    """A `persons.histogram` of the held-out rows, if their ids are known. It is only for the site's floors."""
     data_size: DataSize = field(default_factory=DataSize)
     """The gate decides how much of it is sent."""
     takes_gradient_steps: bool = False
@@ -96,11 +101,14 @@ def describe(learner: Learner, layout: Layout, evaluator: bool = False, ids: Per
     if not evaluator:
         _require_only_head(learner, layout)
 
+    of_training, of_held_out = (None, None) if ids is None else ids.histograms()
     return Description(
         layout,
         train_examples=train_rows if persons is None else len(persons.train),
         test_examples=test_rows if persons is None else len(persons.test),
         persons=persons,
+        training_persons=None if of_training is None else int(of_training.sum()),
+        held_out_persons=of_held_out,
         unsent=_unsent(learner, layout),
         input_names=_input_names(learner),
         takes_gradient_steps=learner._takes_gradient_steps,
