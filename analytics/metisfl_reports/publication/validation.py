@@ -5,25 +5,22 @@ from collections.abc import Collection
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
 from metisfl.disclosure.counts import rounded_count
 from metisfl.display.intervals import supported_fields
-from metisfl.metrics.intervals import OF_CELLS
-
-_OF_COUNTS = OF_CELLS | {"accuracy"}
-"""A site's own counts of right and wrong answers could be subtracted from the total, so none is published."""
+from metisfl.metrics.intervals import OF_COUNTS
+from metisfl_reports.validation.building import without_revealing
 
 
 def published_validation(document: ValidationDocument) -> ValidationDocument:
     """Return the validation with the digits that its intervals support, and without what reveals a small count."""
+    document = without_revealing(document)
     notes = list(document.notes)
-    if document.revealing:
-        notes.append(f"left out, because a small count would follow from them: {', '.join(document.revealing)}")
     if document.sites:
         notes.append("a site's examples and events are rounded to multiples of 5")
     with_intervals = {row.label for row in document.sites if row.metrics}
     fields = {
-        "overall": document.overall and _rounded(document.overall, document.revealing),
+        "overall": document.overall and _rounded(document.overall),
         "sites": list(map(published_site, document.sites)),
         "gains": [published_site(row) for row in document.gains if row.label in with_intervals],
-        "subgroups": [_rounded(row, document.revealing) for row in document.subgroups],
+        "subgroups": list(map(_rounded, document.subgroups)),
         "calibration": [
             [each.model_copy(update={"risk": float(f"{each.risk:.2g}")}) for each in bins]
             for bins in document.calibration
@@ -38,10 +35,11 @@ def published_validation(document: ValidationDocument) -> ValidationDocument:
 
 
 def published_site(row: ValidationRow) -> ValidationRow:
-    return _rounded(row, _OF_COUNTS).model_copy(update={"examples": rounded_count(row.examples)})
+    """Leave out a site's own counts of right and wrong answers, which could be subtracted from the total."""
+    return _rounded(row, OF_COUNTS).model_copy(update={"examples": rounded_count(row.examples)})
 
 
-def _rounded(row: ValidationRow, without: Collection[str]) -> ValidationRow:
+def _rounded(row: ValidationRow, without: Collection[str] = ()) -> ValidationRow:
     shown = {name: estimate for name, estimate in row.metrics.items() if name not in without}
     metrics = {name: Estimate(**supported_fields(*each.numbers, each.error)) for name, each in shown.items()}
     return row.model_copy(update={"metrics": metrics})

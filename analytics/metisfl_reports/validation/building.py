@@ -8,7 +8,7 @@ import numpy as np
 from metisfl.api.documents import CalibrationBin, Estimate, MetricValue, NetBenefit, ValidationDocument, ValidationRow
 from metisfl.disclosure.counts import is_small
 from metisfl.metrics import roc
-from metisfl.metrics.intervals import OF_CELLS, Estimator, Interval
+from metisfl.metrics.intervals import OF_CELLS, OF_COUNTS, Estimator, Interval
 from metisfl.metrics.pooled import AUC
 from metisfl.metrics.validation import FINE, RISKS, SCORES, THRESHOLDS, Floats, Grouping, ValidationSums
 from metisfl_reports.validation.subgroups import Values, subgroup_rows
@@ -43,7 +43,7 @@ def validation_of(
     bins = [_merged_bins(risks, document.min_count) for risks in sums.get(RISKS, ()) if has_classes]
     # If the predicted class has no threshold of its own, its cells could differ by a few from another threshold's.
     is_near_threshold = document.has_persons and len(bins) == 1 and 0.5 not in bins[0][0]
-    revealing = OF_CELLS | {"accuracy"} if is_near_threshold else estimator.revealing(document.min_count)
+    revealing = OF_COUNTS if is_near_threshold else estimator.revealing(document.min_count)
     fields = {
         "overall": ValidationRow.of("all", estimator.examples, estimator.events, intervals),
         "persons": estimator.persons if document.has_persons else None,
@@ -54,6 +54,24 @@ def validation_of(
         "notes": [*document.notes, *notes],
     }
     return document.model_copy(update=fields)
+
+
+def without_revealing(document: ValidationDocument) -> ValidationDocument:
+    """Return the validation without the metrics from which a small count follows, and with a note that names them."""
+    if not document.revealing:
+        return document
+
+    def without(row: ValidationRow) -> ValidationRow:
+        metrics = {name: estimate for name, estimate in row.metrics.items() if name not in document.revealing}
+        return row.model_copy(update={"metrics": metrics})
+
+    fields = {
+        "overall": document.overall and without(document.overall),
+        "subgroups": list(map(without, document.subgroups)),
+        "revealing": [],
+    }
+    note = f"left out, because a small count would follow from them: {', '.join(document.revealing)}"
+    return document.model_copy(update=fields).with_note(note)
 
 
 def with_intervals(

@@ -1,6 +1,6 @@
 """Creates the confusion matrices, ROC curves and calibration curves of the API from the totals of pooled metrics."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -10,6 +10,7 @@ from metisfl.api.documents import ThresholdMetrics
 from metisfl.api.warnings import WarningReason
 from metisfl.disclosure.counts import hidden_cells
 from metisfl.metrics import calibration, roc
+from metisfl.metrics.bounds import bounded_names
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX, Sums
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import CLASSES
@@ -30,10 +31,14 @@ def pooled_figures(conductor: Conductor, versions: VersionTotals) -> dict[str, A
     table = conductor.federation.spec.table
     named_matrices = [_with_classes(matrix, classes) for matrix in _confusion_matrices(versions)]
     matrices, partial_matrices = _without_small_cells(named_matrices, _min_count(conductor))
+    # At 0.5, a threshold's recall and precision are the result's, so they would undo its bounds.
+    details = conductor.committed.results.result_details.values()
+    has_bounds = any(bounded_names(each.metrics) for each in details)
+    thresholds = [threshold for threshold in _THRESHOLDS if not (has_bounds and threshold == 0.5)]
     return {
         "confusion_matrices": matrices,
         "partial_confusion_matrices": partial_matrices,
-        "roc_curves": _roc_curves(versions, _min_count(conductor)),
+        "roc_curves": _roc_curves(versions, _min_count(conductor), thresholds),
         "calibration_curves": _calibration_curves(
             versions, conductor.committed.warnings, table.min_count if table else 1
         ),
@@ -97,7 +102,7 @@ def _without_small_cells(
     return whole, partial
 
 
-def _roc_curves(versions: VersionTotals, min_count: int) -> list[RocCurve]:
+def _roc_curves(versions: VersionTotals, min_count: int, thresholds: Sequence[float]) -> list[RocCurve]:
     curves = []
     for source, version, total in _totals_with(versions, AUC):
         rates = roc.curve(total.sums)
@@ -108,16 +113,18 @@ def _roc_curves(versions: VersionTotals, min_count: int) -> list[RocCurve]:
                 source=source,
                 auc=roc.area(total.sums),
                 true_positive_rates=rates.round(4).tolist(),
-                thresholds=list(threshold_metrics(total.sums[:, 0], min_count)) if has_two_classes else [],
+                thresholds=list(threshold_metrics(total.sums[:, 0], min_count, thresholds)) if has_two_classes else [],
             )
             curves.append(curve)
     return curves
 
 
-def threshold_metrics(histograms: Sums, min_count: int) -> Iterator[ThresholdMetrics]:
+def threshold_metrics(
+    histograms: Sums, min_count: int, thresholds: Sequence[float] = _THRESHOLDS
+) -> Iterator[ThresholdMetrics]:
     """Yield the metrics of the thresholds that have at least `min_count` examples on each side."""
     negatives, positives = histograms.reshape(2, -1).sum(axis=1)
-    for threshold in _THRESHOLDS:
+    for threshold in thresholds:
         false_positives, true_positives = roc.counts_from(histograms, threshold)
         predicted = false_positives + true_positives
         if min(predicted, negatives + positives - predicted) >= min_count:

@@ -8,6 +8,7 @@ import numpy as np
 
 from metisfl.api.documents import ValidationDocument
 from metisfl.metrics import roc
+from metisfl.metrics.bounds import bounded_names
 from metisfl.metrics.validation import (
     FINE,
     MOMENTS,
@@ -36,7 +37,7 @@ from metisfl_controller.state.parts.model_format import ModelFormat
 from metisfl_controller.state.parts.store_thread import StoreThread
 from metisfl_controller.state.store import Store
 from metisfl_controller.state.validations import ValidationParts
-from metisfl_reports.validation.building import site_rows, validation_of
+from metisfl_reports.validation.building import site_rows, validation_of, without_revealing
 from metisfl_reports.validation.subgroups import Values, merged_by_persons, merged_by_sites
 
 
@@ -53,6 +54,9 @@ async def validate_result(
         if parts is not None and source not in finished:
             validation = _Validation(version, source, spec, parts, masked)
             document = await validation.document(model_format.input_names.names(CLASSES))
+            details = await store_thread.read(partial(HistoryReader.details, version=version, source=source))
+            if details is not None and bounded_names(details.metrics):
+                document = without_revealing(document)
             await store_thread.run(partial(Store.record_validation, version=version, document=document))
 
 

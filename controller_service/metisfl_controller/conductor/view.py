@@ -39,7 +39,8 @@ from metisfl.display.caveats import (
     token_caveats,
 )
 from metisfl.display.formatting import metric_order
-from metisfl.metrics.pooled import PERPLEXITY
+from metisfl.metrics.bounds import bounded_names, without_needless_bounds
+from metisfl.metrics.pooled import PERPLEXITY, POOLED_METRICS
 from metisfl.result import is_untrained
 from metisfl.spec import Federation
 from metisfl.spec.best import baseline_criterion
@@ -319,7 +320,8 @@ def _mean_caveats(conductor: Conductor) -> list[Caveat]:
     """Return the caveat of a result whose metrics lack a total of the counts that sites have kept back."""
     caveats = []
     for source, details in conductor.committed.results.result_details.items():
-        lacking = set(details.names).difference(details.totals, details.metrics)
+        shown = details.metrics
+        lacking = (POOLED_METRICS.keys() & details.names).difference(details.totals, shown, bounded_names(shown))
         caveats += mean_caveats(lacking, details.problem, source)
     return caveats
 
@@ -564,9 +566,9 @@ def evaluation_document(evaluation: LearnerEvaluation) -> EvaluationDocument:
         version=evaluation.version,
         learner=evaluation.learner,
         examples=evaluation.examples,
-        metrics=dict(evaluation.metrics),
-        local_baseline=dict(evaluation.local_baseline),
-        best_baseline=dict(best.metrics) if best else None,
+        metrics=without_needless_bounds(evaluation.metrics),
+        local_baseline=without_needless_bounds(evaluation.local_baseline),
+        best_baseline=without_needless_bounds(best.metrics) if best else None,
         best_baseline_round=best.number if best else None,
         model=evaluation.model,
     )
@@ -783,6 +785,7 @@ def _newest(metrics: Mapping[int, Mapping[str, Mean]], published: int | None) ->
 def _values(metrics: Mapping[int, Mapping[str, Mean]], version: int | None) -> list[MetricValue]:
     if version is None:
         return []
+    shown = without_needless_bounds(metrics.get(version, {}))
     return [
         MetricValue(
             name=name,
@@ -793,7 +796,7 @@ def _values(metrics: Mapping[int, Mapping[str, Mean]], version: int | None) -> l
             tokens=mean.tokens,
             error=mean.error,
         )
-        for name, mean in sorted(metrics.get(version, {}).items(), key=lambda item: metric_order(item[0]))
+        for name, mean in sorted(shown.items(), key=lambda item: metric_order(item[0]))
     ]
 
 

@@ -8,6 +8,7 @@ from itertools import islice
 from metisfl.api import BestVersion, WarningDocument
 from metisfl.api.documents import ValidationDocument
 from metisfl.local_baseline import BaselineRound, Criterion, best_round
+from metisfl.metrics.bounds import AT_LEAST, AT_MOST, Reading
 from metisfl.metrics.pooled import sums_of
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.spec.best import BestSpec, baseline_criterion
@@ -117,7 +118,7 @@ class HistoryReader:
                 remark = "; ".join(filter(None, [by_metric.remark, _PASSED_OVER]))
                 return by_metric.model_copy(update={"remark": remark})
             return by_metric
-        with_totals = {version for version, _ in self._ranking(by, stored=False)}
+        with_totals = set(self._ranking(by, stored=False))
         best = best_with_votes(by_metric, with_totals, votes, baseline_criterion(by))
         # The file of an earlier winner is gone if evaluation.best was changed, and then changed back.
         record = best and self.version(best.version)
@@ -127,14 +128,17 @@ class HistoryReader:
         return read_votes(self._database)
 
     def _best_by_metric(self, by: BestSpec, *, stored: bool) -> BestVersion | None:
-        ranking = self._ranking(by, stored=stored)
         comparable = self.comparable(by.source)
-        for version, value in ranking:
-            if version in comparable:
-                is_beaten = 0 in comparable and self._is_beaten_by_untrained(by, value)
-                remark = f"the untrained version 0 has a better {by.metric}" if is_beaten else None
-                return BestVersion(version=version, metric=by.metric, source=by.source, value=value, remark=remark)
-        return None
+        version = next((each for each in self._ranking(by, stored=stored) if each in comparable), None)
+        if version is None:
+            return None
+        values = self._values(version, by.source)
+        if by.metric not in values:
+            bound = by.metric + (AT_LEAST if by.goal is Goal.MAXIMISE else AT_MOST)
+            return BestVersion(version=version, metric=bound, source=by.source, value=values[bound])
+        is_beaten = 0 in comparable and self._is_beaten_by_untrained(by, values[by.metric])
+        remark = f"the untrained version 0 has a better {by.metric}" if is_beaten else None
+        return BestVersion(version=version, metric=by.metric, source=by.source, value=values[by.metric], remark=remark)
 
     def _is_beaten_by_untrained(self, by: BestSpec, value: float) -> bool:
         untrained = self._database.execute(
@@ -147,7 +151,7 @@ class HistoryReader:
 
     def _passes_over(self, by: BestSpec, best: int, last: int | None) -> bool:
         """Return whether a version after the `best` one was not compared with it, because evaluations are missing."""
-        measured = {version for version, _ in self._ranking(by, stored=False)}
+        measured = set(self._ranking(by, stored=False))
         # Versions from before the sites changed were compared with it at their time.
         first = next(iter(self.comparisons[by.source].current().versions()), 0)
         uncompared = (measured | {last or 0}) - (measured & self.comparable(by.source))
@@ -187,7 +191,7 @@ class HistoryReader:
         earlier = range(next(iter(comparison.versions()), 0))
         winners = set(self.uncompared_results(by.source))
         for versions in [self.comparable(by.source), *comparison.alternatives(), earlier]:
-            winners.update(islice((version for version, _ in ranking if version in versions), 1))
+            winners.update(islice((version for version in ranking if version in versions), 1))
         if self.votes() and (best := self.best(by, stored=True)):
             winners.add(best.version)
         return winners
@@ -201,7 +205,7 @@ class HistoryReader:
         """
         if self.earlier_results[by.source].panels():
             return min(self.uncompared_results(by.source), default=None)
-        ranking = [version for version, _ in self._ranking(by, stored=False)]
+        ranking = self._ranking(by, stored=False)
         compared = set(self.comparisons[by.source].current().versions()).intersection(ranking)
         first = min(compared, default=0)
         earlier = [version for version in ranking if version < first]
@@ -210,16 +214,25 @@ class HistoryReader:
         best = next(version for version in ranking if version in compared)
         return earlier[0] if best == first or len(compared) <= LASTING_ABSENCE else None
 
-    def _ranking(self, by: BestSpec, *, stored: bool) -> list[tuple[int, float]]:
-        """Return the versions that have a conclusive value of a metric, each with that value, the best first."""
+    def _ranking(self, by: BestSpec, *, stored: bool) -> list[int]:
+        """Return the versions that have a conclusive value of a metric, or its bounds, the best first."""
+        maximise = by.goal is Goal.MAXIMISE
         # The sign sorts the best value first. `stored >= 0` is true of all versions.
-        sign = -1 if by.goal is Goal.MAXIMISE else 1
-        return self._database.execute(
-            "SELECT version, value FROM versions CROSS JOIN evaluations USING (version) "
-            "WHERE stored >= ? AND source = ? AND name = ? AND conclusive AND version NOT IN untrained "
+        rows = self._database.execute(
+            "SELECT version, name FROM versions CROSS JOIN evaluations USING (version) "
+            "WHERE stored >= ? AND source = ? AND name IN (?, ?) AND conclusive AND version NOT IN untrained "
             "ORDER BY value * ?, version",
-            (stored, by.source, by.metric, sign),
+            (stored, by.source, by.metric, by.metric + AT_LEAST, -1 if maximise else 1),
         ).fetchall()
+        if all(name == by.metric for _, name in rows):
+            return [version for version, _ in rows]
+        readings = {version: Reading.of(self._values(version, by.source), by.metric, version) for version, _ in rows}
+        costs = {version: reading.cost(maximise=maximise) for version, reading in readings.items() if reading}
+        return sorted(costs, key=lambda version: (costs[version], version))
+
+    def _values(self, version: int, source: MetricSource) -> dict[str, float]:
+        query = "SELECT name, value FROM evaluations WHERE version = ? AND source = ?"
+        return dict(self._database.execute(query, (version, source)).fetchall())
 
     def metric_rows(self, source: MetricSource, versions: range) -> list[MetricRow]:
         """The metrics of these versions, oldest first. A private one is followed by its error, as `error/NAME`."""
@@ -270,7 +283,9 @@ class HistoryReader:
             "SELECT learner, examples, version, baseline FROM learner_evaluations WHERE baseline != '{}'"
         ):
             rounds.setdefault((learner, examples), []).append(BaselineRound(version, json.loads(metrics)))
-        return {key: best_round(found, criterion) for key, found in rounds.items()}
+        # The rounds whose metric has only bounds are often the best ones, so the loss decides there.
+        bounded = {key for key in rounds if any(criterion.metric + AT_LEAST in each.metrics for each in rounds[key])}
+        return {key: best_round(found, Criterion() if key in bounded else criterion) for key, found in rounds.items()}
 
     def observed(self, before: int) -> list[Observed]:
         """Conclusive metrics of versions before this one, oldest first."""

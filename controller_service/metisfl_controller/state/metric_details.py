@@ -11,7 +11,10 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from metisfl.metrics.bounds import bound_names, without_small_cells
 from metisfl.metrics.calibration import AT_MOST
+from metisfl.metrics.intervals import OF_COUNTS
+from metisfl.metrics.pooled import CELL_METRICS, CONFUSION_MATRIX
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.values.evaluation import (
     EvaluationReport,
@@ -61,10 +64,24 @@ class MetricDetails:
         names = {*total.metrics, *total.sums, AT_MOST}
         return replace(self, known=as_one_report([self.known, total], names), is_complete=True, problem="")
 
+    def with_bounds(self, min_count: int) -> MetricDetails:
+        """Return complete details with bounds in the place of the metrics that would give a hidden cell."""
+        known = self.known
+        if CONFUSION_MATRIX not in known.sums:
+            return self
+        matrix = known.sums[CONFUSION_MATRIX].round().astype(np.int64)
+        if not (shown := without_small_cells(known.own_metrics, matrix, min_count)):
+            return self
+        metrics = {name: value for name, value in known.metrics.items() if name not in OF_COUNTS} | shown
+        sums = {name: each for name, each in known.sums.items() if name not in OF_COUNTS}
+        return replace(self, known=replace(known, metrics=metrics, sums=sums))
+
     @property
     def metrics(self) -> dict[str, Mean]:
         """The metrics that take the place of the means of the sites' values."""
-        return combined_metrics([self.known]) if self.is_complete else {}
+        means = combined_metrics([self.known]) if self.is_complete else {}
+        of_cells = CELL_METRICS | bound_names(CELL_METRICS)
+        return {name: replace(mean, pooled=True) if name in of_cells else mean for name, mean in means.items()}
 
     @property
     def totals(self) -> dict[str, Total]:

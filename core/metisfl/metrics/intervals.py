@@ -34,6 +34,9 @@ OBSERVED_EXPECTED = "observed_expected"
 OF_CELLS = frozenset({"precision", "recall", "specificity", "f1"})
 """The metrics from which the cells of a confusion matrix follow."""
 
+OF_COUNTS = OF_CELLS | {"accuracy"}
+"""The metrics from which any count of right or wrong answers follows."""
+
 
 class Scale(NamedTuple):
     """A transformation after which the estimates of a metric are nearly normal."""

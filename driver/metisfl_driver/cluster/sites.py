@@ -6,7 +6,7 @@ from metisfl.api import EvaluationDocument, FederationDocument
 from metisfl.api.documents import LearnerState, ValidationRow
 from metisfl.display.formatting import state_name
 from metisfl.display.intervals import interval_text
-from metisfl.metrics.intervals import OF_CELLS
+from metisfl.metrics.intervals import OF_COUNTS
 from metisfl.text import listed, number
 from metisfl.wire.limits import GLOBAL_MODEL
 from metisfl_driver.display.columns import in_columns
@@ -110,7 +110,7 @@ def _site_cell(site: ValidationRow | None, metrics: dict[str, float], name: str)
     if site is None or name not in metrics:
         return _cell(metrics, name)
     estimate = site.metrics.get(name)
-    if not site.metrics or (estimate is None and name in OF_CELLS | {"auc"}):
+    if not site.metrics or (estimate is None and name in OF_COUNTS | {"auc"}):
         return f"≈{number(metrics[name], 2)}"
     # Both are rounded. If they differ by more, the learner's code means something else by that name.
     if estimate and abs(estimate.value - metrics[name]) <= max((estimate.upper - estimate.lower) / 5, 0.005):

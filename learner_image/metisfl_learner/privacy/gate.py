@@ -59,6 +59,7 @@ from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.record import SiteRecord, fatal_if_unusable
 from metisfl_learner.privacy.rules import check_never_private, withhold_metrics
 from metisfl_learner.privacy.safeguards import Safeguards
+from metisfl_learner.privacy.shares import take_shares
 from metisfl_learner.privacy.site_rules import SiteRules, resolve
 from metisfl_learner.privacy.validation import validation_message
 from metisfl_learner.terms import Terms, has_texts
@@ -580,6 +581,8 @@ class Gate:
         # Masks do not hide the loss of a training, which a single step computes from a single batch.
         trained_examples = min(report.examples, self._examples_in_steps or report.examples, persons or report.examples)
         withhold_metrics(report, trained_examples, floors.min_training_examples(self.rules), warn)
+        if not self.rules.metric_details:
+            take_shares(report.metrics, report.examples, self._min_count, rounds=False, with_bounds=False)
 
         if self.rules.policy.group is None:
             report.used_examples = 0  # Only the site's own aggregator gets it.
@@ -594,11 +597,13 @@ class Gate:
         *,
         protected: bool,
         persons: NDArray[np.int64] | None = None,
+        rows: int = 0,
         model_digest: Callable[[], str] = str,
     ) -> None:
         """Remove from an evaluation what must not be sent. `protected` says whether updates have masks, encryption or
-        noise. `persons` is `Description.held_out_persons`. `model_digest` identifies the evaluated model, which
-        learners with identity keys compare before they open a total."""
+        noise. `persons` is `Description.held_out_persons`. `rows` is needed if the evaluation counts persons instead.
+        `model_digest` identifies the evaluated model, which learners with identity keys compare before they open a
+        total."""
         has_trusted_noise = self.private_metrics and self.rules.trusts_noise(self.budget)
         if persons is not None and not has_trusted_noise:
             withhold_metrics(evaluation, int(persons.sum()), self._min_persons, warn)
@@ -623,7 +628,7 @@ class Gate:
         if not self.rules.share_sums:
             del evaluation.sums[:]
         if not (self.rules.metric_details or self.masks_metrics):
-            self._keep_details(evaluation, persons, model_digest)
+            self._keep_details(evaluation, persons, rows or evaluation.examples, model_digest)
 
         self._withhold_tokens(evaluation)
         self._hide_small_counts(evaluation, warn, persons)
@@ -690,13 +695,20 @@ class Gate:
                 evaluation.tokens[name] = UNKNOWN
 
     def _keep_details(
-        self, evaluation: pb.Evaluation, persons: NDArray[np.int64] | None, model_digest: Callable[[], str]
+        self, evaluation: pb.Evaluation, persons: NDArray[np.int64] | None, rows: int, model_digest: Callable[[], str]
     ) -> None:
         """Keep back what is finer than the values of metrics, and name what may be added to the result's total.
 
         Only metrics that may also be sent are kept. With the other sites' values, a total would show any further one.
         """
         details = take_details(evaluation)
+        min_count = self._min_count if persons is None else least_rows(persons, self._min_count)
+        # The other sites' exact shares could be subtracted from the total, which would give this site's.
+        in_total = self.adds_to_totals
+        shares = take_shares(evaluation.metrics, rows, min_count, rounds=in_total, of_tokens=evaluation.tokens)
+        take_shares(evaluation.local_baseline, rows, min_count, rounds=in_total, of_tokens=evaluation.tokens)
+        if in_total:
+            details.metrics.extend(shares)
         if not (details.metrics or details.sums):
             return
         # The bins of an aggregator's learners may be merged already, and a total would then understate the error.
@@ -705,9 +717,9 @@ class Gate:
             for sums in [sums for sums in details.sums if sums.name == CALIBRATION]:
                 details.sums.remove(sums)
 
-        evaluation.held.min_count = self._min_count if persons is None else least_rows(persons, self._min_count)
+        evaluation.held.min_count = min_count
         evaluation.held.sizes.update(sizes_of(details))
-        if self.adds_to_totals:
+        if in_total:
             self.totals.keep_details(details, model_digest())
 
     def _hide_small_counts(self, evaluation: pb.Evaluation, warn: Warn, persons: NDArray[np.int64] | None) -> None:

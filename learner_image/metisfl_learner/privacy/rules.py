@@ -14,6 +14,7 @@ from metisfl.differential_privacy.shares import metrics_cost
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.faults import Warn
 from metisfl.logs import logger
+from metisfl.metrics.bounds import bound_names
 from metisfl.metrics.calibration import AT_MOST
 from metisfl.metrics.pooled import CALIBRATION, DICE, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
@@ -314,7 +315,7 @@ class PolicyRules:
             return all(name in allowed for name in METRICS)
         if metric == AT_MOST:
             return CALIBRATION in allowed
-        return metric in allowed
+        return metric in allowed or metric in bound_names(allowed)
 
     def allows_histogram(self, examples: int, *, has_errors: bool = False) -> bool:
         """Return whether the histogram of private metrics may be sent. `has_errors`: it may be that of a regression."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 
 from metisfl.disclosure.counts import rounded_count
 from metisfl.display.intervals import supported_fields
-from metisfl.metrics.intervals import OBSERVED_EXPECTED, OF_CELLS, SLOPE, Estimator, extreme_interval
+from metisfl.metrics.intervals import OBSERVED_EXPECTED, OF_CELLS, OF_COUNTS, SLOPE, Estimator, extreme_interval
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
 from metisfl.metrics.validation import FINE, Outcomes, packed, shapes_of, validation_sums
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -40,12 +40,12 @@ def validation_message(
         message.sums = packed(offered)
 
     estimator = Estimator(sums)
-    shows_cells = allows_cells and estimator.fewest("cells") >= min_count
+    hidden = estimator.revealing(min_count) & OF_CELLS if allows_cells else OF_COUNTS
     for name, interval in estimator.intervals(min_count).items():
         metric = name.partition("/")[0]
         if metric == AUC and not interval.error:  # Its limit would depend only on the size of the smaller class.
             interval = extreme_interval(interval.value, min_count)
-        if allows_own(_PERMITTED_AS.get(metric, metric)) and (shows_cells or metric not in OF_CELLS):
+        if allows_own(_PERMITTED_AS.get(metric, metric)) and metric not in hidden:
             message.own.add(name=name, **supported_fields(*interval))
     if message.own and estimator.events and allows_own(CALIBRATION):
         message.events = rounded_count(estimator.events)

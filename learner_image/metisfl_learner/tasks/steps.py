@@ -131,9 +131,16 @@ class TaskSteps:
 
         # With sites, the histograms that arrive are the coordinator's own, or a steward has permitted them.
         protected = context.private_training or not (transport.scheme.facts.readable_updates or context.has_sites)
-        persons = self.prepared.description.held_out_persons
+        description = self.prepared.description
         digest = cache(partial(model_digest, self.task.frozen_sha256, model, self.prepared.layout))
-        self.gate.release_evaluation(evaluation, context.warn, protected=protected, persons=persons, model_digest=digest)
+        self.gate.release_evaluation(
+            evaluation,
+            context.warn,
+            protected=protected,
+            persons=description.held_out_persons,
+            rows=description.persons.test.rows if description.persons else 0,
+            model_digest=digest,
+        )
         if outcomes:
             self.gate.release_validation(evaluation, outcomes[-1], digest)
         if context.tables.persons_not_counted and any(sums.name == CONFUSION_MATRIX for sums in evaluation.sums):

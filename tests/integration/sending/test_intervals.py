@@ -217,3 +217,33 @@ async def test_a_given_model_is_validated_by_evaluators_alone(tmp_path):
     (validation,) = result["validations"]
     assert (validation["source"], len(validation["subgroups"])) == ("Evaluators", 5)
     assert_describes(validation["overall"], Hospital.held_out[0])
+
+
+class Precise(Hospital):
+    """It misses two events at each site, and all of its risks are near 1 %."""
+
+    def evaluate(self, weights):
+        predicted = self.y.copy()
+        predicted[np.flatnonzero(self.y)[:2]] = 0
+        pooled = PooledMetrics(["auc", "recall", "confusion_matrix"])
+        pooled.add_logits(self.y, 0.005 * self.x - 4.6)
+        pooled.add_decisions(self.y, predicted)
+        return Evaluation(len(self.y), {"accuracy": float(np.mean(self.y == predicted))}, sums=pooled.sums)
+
+
+async def test_a_masked_total_resolves_narrow_risks_and_no_metric_gives_its_hidden_cell(tmp_path):
+    result = await result_of(tmp_path, [with_policy(**PERMITTED)] * 3, MASKS, learner=Precise)
+    rows = pd.concat([Hospital.held_out[site] for site in range(3)])
+    values = {metric["name"]: metric["value"] for metric in result["metrics"]}
+    assert values.pop("auc") == pytest.approx(oracle.roc_auc_score(rows.ill, rows.x), abs=2e-3)
+    assert values == pytest.approx(
+        {
+            f"{name}_{bound}": 1 - errors / total
+            for name, total in (("accuracy", len(rows)), ("recall", rows.ill.sum()))
+            for bound, errors in (("at_least", 10), ("at_most", 1))
+        }
+    )
+    (validation,) = result["validations"]
+    for row in (validation["overall"], *validation["subgroups"], *validation["sites"]):
+        assert row["metrics"].keys().isdisjoint({"accuracy", "recall", "precision", "f1", "specificity"})
+    assert not validation["notes"][0].startswith("the scores")

@@ -11,7 +11,7 @@ from metisfl.sites.policy import PolicySpec
 from metisfl.sites.settings import SiteSettings
 from metisfl_controller.conductor.ending import Ending
 from metisfl_controller.conductor.learner_calls import LearnerCalls
-from metisfl_learner import Evaluation, TrainingResult
+from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
@@ -237,3 +237,42 @@ async def test_an_external_evaluator_sends_its_own_values(tmp_path):
 
     assert {metric["name"] for metric in status["result"]["evaluatorMetrics"]} == {"loss", "auc", "r2", "rmse"}
     assert "evaluators have no masks" in caveat(status)
+
+
+class Improving(Learner):
+    """Each version has one error less, until the fourth. The first site has few errors, and the others have many."""
+
+    train_examples, test_examples = 20, 100
+    ERRORS = (8, 22, 33)
+
+    def initial_weights(self):
+        return {"w": np.zeros(1, np.float32)}
+
+    def train(self, weights, task):
+        return TrainingResult({"w": weights["w"] + 0.5}, 20, batches=1)
+
+    def evaluate(self, weights):
+        gain = 4 - abs(round(2 * float(weights["w"][0])) - 4)
+        errors = self.ERRORS[self.context.partition.index] - (0 if self.context.partition.index else gain)
+        return Evaluation(100, {"accuracy": 1 - errors / 100, "loss": errors / 70})
+
+
+@pytest.mark.parametrize("privacy", [MASKS, PLAIN], ids=["masks", "plain"])
+async def test_a_sites_few_errors_stay_hidden_and_the_best_version_is_still_found(tmp_path, privacy):
+    best = {"metric": "accuracy", "goal": "Maximise"}
+    termination = {"maxRounds": ROUNDS, "targetMetric": {"name": "accuracy", "atLeast": "0.81"}}
+    options = {"privacy": privacy, "evaluation": {"best": best}, "termination": termination}
+    status = await run(tmp_path, [SITE] * 3, Improving, **options)
+
+    assert (status["reason"], status["result"]["version"], status["warnings"]) == ("MaxRoundsReached", 4, [])
+    assert "may have been reached" in status["message"]
+    assert not caveat(status)
+    sent = [entries(tmp_path / str(site), "evaluation")[-1]["metrics"] for site in range(3)]
+    own = [next((each["value"] for each in metrics if each["name"] == "accuracy"), None) for metrics in sent]
+    result = values(status["result"])
+    if privacy is MASKS:
+        assert own == [None, 0.8, 0.65]
+        assert result == pytest.approx({"accuracy": 1 - 59 / 300, "loss": 59 / 210})
+    else:
+        assert own == [None, 0.78, 0.67]
+        assert (result["accuracy_at_least"], result["accuracy_at_most"]) == pytest.approx((235 / 300, 244 / 300))

@@ -3,6 +3,7 @@
 import pytest
 
 from metisfl.display.training import training_line
+from metisfl.metrics.bounds import Reading
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import parse_federation
 from metisfl.spec.gradient_steps import excluding_setting, scheduled_rate
@@ -84,7 +85,7 @@ def test_no_plateau_ends_the_run_before_twenty_steps(training, last):
     termination = {"maxRounds": 60, "plateau": {"metric": "loss", "goal": "Minimise", "rounds": 3}}
     plateau = Plan.of(with_steps(training, termination=termination).spec).plateau
     watch = PlateauWatch(plateau)
-    assert next(version for version in range(61) if watch.observe(version, 1.0)) == last
+    assert next(version for version in range(61) if watch.observe(version, Reading(1.0, 1.0))) == last
     leads = [Lead(version, best=0, later_versions=version) for version in range(61)]
     assert next(lead.version for lead in leads if plateau.by_votes(lead, ("loss", False), one_round_each)) == last
 

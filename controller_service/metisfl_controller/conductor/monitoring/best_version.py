@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from metisfl import text
 from metisfl.api import BestVersion
 from metisfl.api.warnings import WarningReason
+from metisfl.metrics.bounds import bounded_names
 from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.messages import RecordMetrics
@@ -79,7 +80,8 @@ class BestVersionCheck:
         self._warn(message)
 
     def _reported_metrics(self, source: MetricSource) -> set[str]:
-        return {name for means in self.evaluations.metrics_of(source).values() for name in means}
+        names = {name for means in self.evaluations.metrics_of(source).values() for name in means}
+        return names | bounded_names(names)
 
     def _warn(self, message: str) -> None:
         self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)

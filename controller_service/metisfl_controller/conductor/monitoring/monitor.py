@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from metisfl.api.documents import LearnerState
 from metisfl.api.warnings import FINAL_REASONS, WarningReason
+from metisfl.metrics.bounds import bound_names, bounded_names
 from metisfl.metrics.calibration import AT_MOST
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
@@ -253,13 +254,15 @@ class Monitor:
         which ones are undefined."""
         names = {name for report in known.reports.values() for name in report.metrics} - {AT_MOST}
         names -= kept_metrics(known.reports.values())  # A site with one class has no AUC, but is in its total.
+        names -= bound_names(bounded_names(names))
         for learner, report in known.reports.items():
             has_all_metrics = names <= report.metrics.keys()
             # An aggregator whose group has no held-out examples reports one example and no metrics.
             has_evaluated = bool(report.metrics) or report.examples > 1
             has_said_so = not report.metrics and self._warnings.get(WarningReason.METRICS_WITHHELD, learner)
             if has_evaluated and not has_all_metrics and not has_said_so:
-                missing = sorted(names.difference(report.metrics, report.sums, report.undefined))
+                reported = (report.metrics, bounded_names(report.metrics), report.sums, report.undefined)
+                missing = sorted(names.difference(*reported))
                 self._warn_of_left_out_metrics(
                     learner, known.version, report, missing, "undefined, withheld or not reported"
                 )

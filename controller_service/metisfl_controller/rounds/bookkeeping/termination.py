@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from metisfl.api.reasons import RunReason
 from metisfl.faults import Fault, check
+from metisfl.metrics.bounds import Reading, bounded_names
 from metisfl.metrics.pooled import CELL_METRICS
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
@@ -29,6 +30,9 @@ class Observed:
     panel: Panel = field(default_factory=Panel)
     undefined: Collection[str] = ()
     """The metrics that may only lack a value for this version."""
+
+    def reading(self, metric: str) -> Reading | None:
+        return Reading.of(self.values, metric, self.version)
 
 
 @dataclass
@@ -125,7 +129,7 @@ class Termination:
         conclusions = [
             self._judge(watch, observed.version)
             for watch in self._new_watches()
-            if watch.source is observed.source and watch.metric in observed.values
+            if watch.source is observed.source and observed.reading(watch.metric)
         ]
         return next(filter(None, conclusions), None)
 
@@ -150,7 +154,8 @@ class Termination:
 
     @property
     def remark(self) -> str:
-        """A remark if a metric that a criterion needs is missing in all reports so far; empty otherwise."""
+        """A remark if a metric that a criterion needs is missing in all reports so far, or if its bounds leave open
+        whether the target is reached; empty otherwise."""
         for watch in self._new_watches():
             reported = self._metric_names.get(watch.source)
             if reported is not None and watch.metric not in reported:
@@ -158,6 +163,13 @@ class Termination:
                 return (
                     f"termination depends on {metric_name(watch.metric, watch.source)}, which has not been "
                     f"reported; reported metrics: {names}"
+                )
+        if (target := self._plan.target) and (seen := self._seen[target.source]):
+            reading = seen[max(seen)].reading(target.metric)
+            if reading and target.may_be_met_by(reading) and not target.met_by(target.worst(reading)):
+                return (
+                    f"{target} may have been reached, but sites send only bounds of it; it is exact with "
+                    "privacy.secureAggregation.metrics Masked, or if they allow metricDetails"
                 )
         return ""
 
@@ -191,7 +203,7 @@ class Termination:
             return False
         seen[observed.version] = observed
         self._comparisons[observed.source].add(observed.version, observed.panel)
-        self._metric_names.setdefault(observed.source, set()).update(observed.values)
+        self._metric_names.setdefault(observed.source, set()).update(observed.values, bounded_names(observed.values))
         if observed.source is MetricSource.LEARNERS and not observed.panel.is_sample:
             self._evaluating_learners.update(observed.panel.sizes)
         return True
@@ -219,8 +231,7 @@ class Termination:
 
         conclusion = None
         for version in versions[judgement.received :]:
-            values = self._seen[watch.source][version].values
-            if watch.metric in values:
-                conclusion = judgement.watch.observe(version, values[watch.metric])
+            if reading := self._seen[watch.source][version].reading(watch.metric):
+                conclusion = judgement.watch.observe(version, reading)
         judgement.received = len(versions)
         return conclusion

@@ -4,6 +4,7 @@ import math
 from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import dataclass, field, replace
 
+from metisfl.metrics.bounds import bound_names, bounded_names
 from metisfl.metrics.calibration import AT_MOST, TOLERANCE
 from metisfl.metrics.pooled import CALIBRATION, CELL_METRICS, POOLED_METRICS, Sums, total_of, values_of
 from metisfl.metrics.private import NOISY_COUNTS, NoisyCounts
@@ -150,7 +151,7 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
     The others are weighted means.
     """
     kept = kept_metrics(reports)
-    reports = [without_details(report, kept) for report in reports]
+    reports = _with_same_bounds([without_details(report, kept) for report in reports])
     pooled_names = {name for report in reports for name in report.sums}
     totals_by_name = totals(reports)
     pooled_values = values_of({name: total.sums for name, total in totals_by_name.items()})
@@ -167,6 +168,26 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
         means[AT_MOST] = _calibration_bound(reports)
         means[CALIBRATION] = replace(means[AT_MOST], pooled=True)  # An aggregator sends its sums instead.
     return means | private_means(totals_by_name)
+
+
+def _with_same_bounds(reports: list[EvaluationReport]) -> list[EvaluationReport]:
+    """Return the reports such that the means of a metric and of its bounds all cover the same learners.
+
+    An exact value is its own bound. If a learner sends only bounds, the metric has no mean.
+    """
+    bounded = {name for report in reports for name in bounded_names(report.metrics)}
+    if not bounded:
+        return reports
+    hidden = {name for report in reports for name in bounded_names(report.metrics) - report.metrics.keys()}
+
+    def completed[Value](values: Mapping[str, Value]) -> dict[str, Value]:
+        bounds = {bound: values[name] for name in bounded & values.keys() for bound in bound_names([name])}
+        return {name: value for name, value in {**bounds, **values}.items() if name not in hidden}
+
+    return [
+        replace(report, metrics=completed(report.metrics), metric_examples=completed(report.metric_examples))
+        for report in reports
+    ]
 
 
 def tokens_of(reports: Iterable[EvaluationReport]) -> dict[str, int]:

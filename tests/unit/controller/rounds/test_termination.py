@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from metisfl.metrics.bounds import Reading
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.termination import Observed, Termination
@@ -24,7 +25,9 @@ values = st.lists(st.integers(0, 6).map(lambda n: n / 4), max_size=30)
 
 def first(watch: TargetMetric | PlateauWatch, series: list[float]) -> int | None:
     """At which version of the series the watch sees its end."""
-    return next((version for version, value in enumerate(series) if watch.observe(version, value)), None)
+    return next(
+        (version for version, value in enumerate(series) if watch.observe(version, Reading(value, value))), None
+    )
 
 
 # ---- criteria

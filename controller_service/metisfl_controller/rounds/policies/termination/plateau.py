@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason
 from metisfl.local_baseline import Criterion
+from metisfl.metrics.bounds import Reading
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl.text import number
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
@@ -56,23 +57,23 @@ class PlateauWatch:
         self.source = plateau.source
         self._plateau = plateau
         self._work = work
-        self._best: tuple[int, float] | None = None
+        self._best: tuple[int, Reading] | None = None
         self._versions_since_best = 0
 
-    def observe(self, version: int, value: float) -> Conclusion | None:
+    def observe(self, version: int, reading: Reading) -> Conclusion | None:
         """Record the metric of a version, and return a conclusion if it has not improved for too many versions.
 
         The version must be newer than the previous ones.
         """
         if version < self._plateau.first_version:
             return None
-        if self._best is None or self._improvement(value, self._best[1]) > self._plateau.min_delta:
-            self._best = (version, value)
+        if self._best is None or self._improves(reading, self._best[1]):
+            self._best = (version, reading)
             self._versions_since_best = 0
             return None
 
         self._versions_since_best += 1
-        best_version, best_value = self._best
+        best_version, best = self._best
         rounds_since_best = self._work(version) - self._work(best_version)
         if (
             min(self._versions_since_best, rounds_since_best) < self._plateau.rounds
@@ -85,8 +86,17 @@ class PlateauWatch:
             RunReason.PLATEAU,
             f"{metric_name(self.metric, self.source)} has not improved{margin_in_words} in "
             f"{self._versions_since_best} evaluated versions: "
-            f"{number(best_value, 6)} at version {best_version}, {number(value, 6)} at version {version}",
+            f"{_in_words(best)} at version {best_version}, {_in_words(reading)} at version {version}",
         )
 
-    def _improvement(self, value: float, best: float) -> float:
-        return value - best if self._plateau.goal is Goal.MAXIMISE else best - value
+    def _improves(self, reading: Reading, best: Reading) -> bool:
+        """Return whether a version is better by more than `min_delta`. If bounds hide that, their tie break decides."""
+        least, maximise = self._plateau.min_delta, self._plateau.goal is Goal.MAXIMISE
+        if (reading.middle - best.middle if maximise else best.middle - reading.middle) > least:
+            return True
+        largest = reading.upper - best.lower if maximise else best.upper - reading.lower
+        return largest > least and reading.cost(maximise=maximise) < best.cost(maximise=maximise)
+
+
+def _in_words(reading: Reading) -> str:
+    return " to ".join(number(bound, 6) for bound in sorted({reading.lower, reading.upper}))
