@@ -23,7 +23,9 @@ from metisfl.tls.pem import read_certificates
 from metisfl_driver.bundle import Bundle, read_bundle
 from metisfl_driver.local.folder import stored_fields
 from metisfl_driver.local.folder.marker import RunIdentity
+from metisfl_driver.local.folder.origin import offers_all_modules
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
+from metisfl_driver.submission.files import refuse_secrets
 from metisfl_driver.submission.objects import MAX_BYTES, archive_of, zipped
 from metisfl_driver.submission.project import Project
 from metisfl_driver.submission.requirements_file import RequirementsFile
@@ -92,6 +94,9 @@ class OfferedFederation:
     is_local: bool = True
     """Whether its code runs on this machine. If not, somebody else may have written its ConfigMap."""
 
+    has_all_modules: bool = False
+    """Whether its offers have all Python files, as sites have approved them with an earlier release."""
+
     @classmethod
     def of_run(cls, root: Path) -> Self:
         """Read the run in a folder. Raises OfferError, SpecError, BundleError, UnicodeError and OSError."""
@@ -116,7 +121,8 @@ class OfferedFederation:
         }
         bundles = {name: read_bundle(file) for name, file in bundle_files.items()}
         stored = stored_fields.in_history(run_folder.history, identity.uid)
-        return cls(with_stored_defaults(federation, stored), identity.uid, bundles, embedded)
+        federation = with_stored_defaults(federation, stored)
+        return cls(federation, identity.uid, bundles, embedded, has_all_modules=offers_all_modules(run_folder))
 
     @classmethod
     def in_cluster(cls, cluster: Cluster, name: str, endpoint: str | None) -> Self:
@@ -162,6 +168,9 @@ class OfferedCode:
     rule_problem: str = ""
     """Why the rule could not be asked for its values. It may exist only in a cluster."""
 
+    warnings: Sequence[str] = ()
+    """Sentences about modules that are left out, although the code may need them."""
+
     @classmethod
     def of(cls, source: OfferedFederation, folder: Path | None, include: Sequence[str]) -> Self:
         """Collect the code in `folder`, or else in the federation's ConfigMap, or else in the current folder.
@@ -175,24 +184,30 @@ class OfferedCode:
 
         left_out: dict[str, str] = {}
         selected: set[str] = set()
+        warnings: list[str] = []
         has_code_in_config_map = bool(source.submitted or source.embedded)
         if folder is not None or include or not has_code_in_config_map:
-            project = Project.for_sites(folder or Path(), source.federation, dict(source.embedded), include)
+            project = Project.for_sites(
+                folder or Path(), source.federation, dict(source.embedded), include, all_modules=source.has_all_modules
+            )
             archive = archive_of(project)
             left_out.update(project.selection.left_out)
             selected = project.selection.sent.keys() - source.embedded.keys()
+            warnings = project.selection.warnings
         else:
             archive = source.submitted or zipped({name: text.encode() for name, text in source.embedded.items()})
         if len(archive) > MAX_BYTES:
             raise OfferError(f"the code has more than {MAX_BYTES // 1_000_000} MB after compression")
 
-        # The files of a ConfigMap were not selected here, so they have not been checked for tables yet.
+        # The files of a ConfigMap were not selected here, so they have not been checked yet.
         files = files_of(archive)
         tables = [name for name in files if name not in selected and _is_unnamed_table(name, files[name], include)]
         if tables:
             files = {name: content for name, content in files.items() if name not in tables}
             archive = zipped(files)
             left_out.update(dict.fromkeys(tables, Reason.RECORDS))
+
+        refuse_secrets({name: files[name] for name in files if name not in selected and name not in include})
 
         _check_main_file(source.federation, files, left_out)
         requirements = _requirements(folder or Path(), files)
@@ -201,8 +216,8 @@ class OfferedCode:
         try:
             rule_values = first_values(spec, folder or Path(), source.embedded if source.is_local else {})
         except ExtensionError as error:
-            return cls(archive, requirements, left_out, rule_problem=str(error))
-        return cls(archive, requirements, left_out, rule_values)
+            return cls(archive, requirements, left_out, rule_problem=str(error), warnings=warnings)
+        return cls(archive, requirements, left_out, rule_values, warnings=warnings)
 
     def archive_for(self, site: str) -> bytes:
         """Return the archive for one site's offer, which also says what the rule gives to that site."""

@@ -21,7 +21,7 @@ from metisfl_coordinator.folder import FEDERATION, CoordinatorFolder, Progress, 
 from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.checks import resumable_run
 from metisfl_driver.local.folder.marker import RunIdentity
-from metisfl_driver.local.folder.origin import Origin
+from metisfl_driver.local.folder.origin import Origin, offers_all_modules
 from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolderError
 from metisfl_driver.local.inputs.model_key import key_file_of
 from metisfl_driver.submission.project import Project
@@ -41,6 +41,7 @@ class Submission:
     """The files to copy, by their paths in the project."""
 
     left_out: Sequence[str]
+    warnings: Sequence[str]
     overrides: Sequence[str]
     include: Sequence[str]
     key_file: Path | None
@@ -59,6 +60,7 @@ class Submission:
         spec = definition.federation.spec
         files: dict[str, bytes] = {}
         left_out: list[str] = []
+        warnings: list[str] = []
         has_code_in_folder = not (definition.source or spec.analyses)
         if has_code_in_folder or include or spec.controller_entrypoints:
             if folder.root.resolve().is_relative_to(definition.beside.resolve()):
@@ -66,7 +68,12 @@ class Submission:
                     f"the sites would be offered the files of other studies, because {definition.beside} contains the "
                     f"coordinator's folder; move {definition.file.name} and its code to a folder of their own"
                 )
-            selection = Project.for_sites(definition.beside, definition.federation, {}, include).selection
+            all_modules = offers_all_modules(folder.study(definition.federation.metadata.name).run)
+            embedded = {name: text for name, text in definition.source.items() if isinstance(text, str)}
+            project = Project.for_sites(
+                definition.beside, definition.federation, embedded, include, all_modules=all_modules
+            )
+            selection, warnings = project.selection, project.selection.warnings
             files = {name: path.read_bytes() for name, path in selection.sent.items()}
             left_out = [name for name, reason in selection.left_out.items() if reason is not Reason.NOT_NEEDED]
             if spec.initial_model.file:  # It is copied separately, and the sites get it from the controller.
@@ -74,7 +81,7 @@ class Submission:
                 left_out = [name for name in left_out if not (definition.beside / name).resolve().is_relative_to(model)]
         _check_local_paths(definition, files)
         files[FEDERATION] = definition.file.read_bytes()
-        return cls(definition, files, left_out, overrides, include, key_file)
+        return cls(definition, files, left_out, warnings, overrides, include, key_file)
 
     def request(self, study: StudyFolder, days: int) -> Request:
         """Ask the service to run and offer the study. If it already runs this project, only the offer is renewed.

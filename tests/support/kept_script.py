@@ -42,7 +42,7 @@ with metisfl.open_model(sys.argv[1]) as file:
 
 def write(project: Path, command: str) -> Path:
     spec = {
-        "learner": {"command": command.split(), "parameters": {"net": "small"}, "files": ["settings.yaml"]},
+        "learner": {"command": command.split(), "parameters": {"net": "small"}, "files": ["settings.yaml", "nets"]},
         "termination": {"maxRounds": 1},
         "learnerGroups": [{"name": "site"}],
     }

@@ -19,4 +19,5 @@ def with_tutorial(group, **changes):
         group.edit(name, lambda spec, dataset=dataset: spec["datasets"]["values"].update(dataset))
         group.serve(name)
     spec = yaml.safe_load((example / "federation.yaml").read_text())["spec"]
-    return {"learner": spec["learner"] | {"dataset": "values"}, "table": spec["table"], "training": spec["training"]}
+    learner = spec["learner"] | {"dataset": "values", "files": ["predict.py"]}
+    return {"learner": learner, "table": spec["table"], "training": spec["training"]}

@@ -35,8 +35,8 @@ def frozen(project, **learner):
     return Study.freeze(spec_of(**learner), [project])
 
 
-def test_python_files_and_listed_files_are_kept_and_sent_and_nothing_else(project):
-    wanted = {"nets/small.py": "", "conf/loss/a.yaml": "a: 1", "labels.txt": "cat", "mean.npy": "1", "b 1.toml": ""}
+def test_imported_and_listed_files_are_kept_and_sent_and_nothing_else(project):
+    wanted = {"conf/small.py": "", "conf/loss/a.yaml": "a: 1", "labels.txt": "cat", "mean.npy": "1", "b 1.toml": ""}
     others = {
         "patients.json": '{"name": "Ada Lovelace"}',
         "net.yaml": "a: 1",
@@ -50,11 +50,11 @@ def test_python_files_and_listed_files_are_kept_and_sent_and_nothing_else(projec
         "env/bin/tool.py": "",
         "metisfl-runs/a/source/learner.py": "",
     }
-    write(project, wanted | others)
+    write(project, wanted | others | {"plot.py": ""})
     files = ["conf", "labels.txt", "mean.npy", "*.toml"]
     study = frozen(project, files=files)
-    assert study.kept.contents.keys() == study.files.keys() == {"learner.py", "network.py", *wanted}
-    assert select(project, spec=spec_of(files=files)).sent.keys() == study.files.keys()
+    assert study.kept.contents.keys() == {"learner.py", "network.py", *wanted}
+    assert select(project, spec=spec_of(files=files)).sent.keys() == study.kept.contents.keys()
     assert list(study.notes()) == [
         "note: the run keeps no copy of conf/local.yaml (in .gitignore), conf/weights.npy (data, or a file of an "
         "unknown type)"

@@ -114,9 +114,9 @@ spec:
                       type: string
                     maxItems: 64
                     type: array
-                    description: Files of the project that the code needs beside its Python files, such as net.yaml, a folder
-                      or conf/*.yaml. A run keeps them with its model, and `metisfl submit` and `metisfl offer` send them.
-                      Data and secrets are left out.
+                    description: Files of the project that the code needs beside the modules that its import statements name,
+                      such as net.yaml, a folder or conf/*.yaml. A run keeps them with its model, and `metisfl submit` and
+                      `metisfl offer` send them. Data and secrets are left out.
                   sourceRef:
                     properties:
                       name:

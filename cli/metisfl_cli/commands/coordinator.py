@@ -183,6 +183,7 @@ def start(
         raise OfferError(str(error)) from error
     if submission.left_out:
         print_escaped([f"not offered, unless in learner.files or --include: {', '.join(submission.left_out)}"])
+    print_escaped((f"warning: {warning}" for warning in submission.warnings), err=True)
     _print_answer(folder, study, request)
 
 

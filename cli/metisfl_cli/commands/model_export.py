@@ -234,6 +234,7 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
 
 def _export_predictor(request: _Request, result: StoredResult, folder: Path) -> str:
     """Write the model that `create_predictor` builds, and return how to use it. Raises PredictionError and OSError."""
+    from metisfl.project.exported_code import for_export
     from metisfl_driver.prediction.models import ModelRequest, explained, load_model
     from metisfl_driver.prediction.reads import FileReads, absolute_path
     from metisfl_learner.adapters.predictor_export import export_predictor
@@ -265,7 +266,7 @@ def _export_predictor(request: _Request, result: StoredResult, folder: Path) -> 
     is_in_copy = bool(result.settings.code.files) and not given_class.is_entrypoint(result.settings.entrypoint)
     has_code = needs_code and is_in_copy and not request.current_code
     if has_code:
-        result.settings.code.write(folder / "code")
+        for_export(result.settings).code.write(folder / "code")
     if not request.is_onnx:
         instructions = _add_preparation(request, result, folder, result.settings.reading_options)
     if has_code:

@@ -300,6 +300,7 @@ def _list_code(source: OfferedFederation, code: OfferedCode) -> None:
     tables = [name for name, content in files.items() if looks_like_records(name, content)]
     if tables:
         click.echo(f"warning: every site can read these files, which look like tables: {', '.join(tables)}", err=True)
+    print_escaped((f"warning: {warning}" for warning in code.warnings), err=True)
 
     spec = source.federation.spec
     if (script := Script.of(spec.learner.command or ())) is not None:

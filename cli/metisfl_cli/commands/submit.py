@@ -44,8 +44,8 @@ def submit(
 ) -> None:
     """Run the project in DIR in a cluster. DIR contains federation.yaml; you can also name the Federation file.
 
-    This command sends the Python files in DIR and those of learner.files. It leaves out data, keys, the output of runs
-    and what .gitignore names. Pods install requirements.txt at their start, with the versions that are
+    This command sends the modules that your code imports, and the files of learner.files. It leaves out data, keys, the
+    output of runs and what .gitignore names. Pods install requirements.txt at their start, with the versions that are
     installed here, but keep their image's PyTorch if they can. If the Federation exists, the command changes it and
     lists the changes. The file in spec.initialModel is copied to a volume, as by `metisfl data put`.
 

@@ -2,8 +2,9 @@
 
 import sqlite3
 
+from metisfl.project.exported_code import for_export
 from metisfl.spec import FederationSpec
-from metisfl.user_code.kept_code import CodeCopy, CodeFiles
+from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl_controller.state.database import transaction
 
 
@@ -30,3 +31,11 @@ class CodeCopies:
                 database.execute(
                     "INSERT INTO code_copies (first_round, document) VALUES (?, ?)", (next_round, document)
                 )
+
+
+def reduce_for_export(history: sqlite3.Connection) -> None:
+    """Leave only the study's own files in a copy of the history. Raises sqlite3.Error and ValueError."""
+    for first_round, copy in CodeHistory.read(history).copies.items():
+        if (exported := for_export(copy)) != copy:
+            update = "UPDATE code_copies SET document = ? WHERE first_round = ?"
+            history.execute(update, (exported.to_json(), first_round))

@@ -21,6 +21,7 @@ from metisfl.archive.manifest import FROZEN_FILE, HISTORY, MODELS
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec
 from metisfl.wire.limits import GLOBAL_MODEL
+from metisfl_controller.state.code_copies import reduce_for_export
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.rule_states import StoredState, outdated_states, transferable_file
 from metisfl_controller.state.store import Store
@@ -130,9 +131,9 @@ def _member(name: str, file: BinaryIO, sha256: str) -> Member:
 def _remove_untransferable(copy: Path, models: Path, state_copy: Path) -> list[_File]:
     """Remove from a copy of the history what another federation must not get.
 
-    That is the entries of pods' certificates, and what the rule keeps about single learners. The entries of sites stay,
-    so that these keep their places if the same federation is restored. Deleted data are also removed from the free
-    space of the file.
+    That is the entries of pods' certificates, what the rule keeps about single learners, and files that are not the
+    study's own. The entries of sites stay, so that these keep their places if the same federation is restored. Deleted
+    data are also removed from the free space of the file.
 
     Returns the files that hold the rest of the rule's states. A state that has to be rewritten goes to `state_copy`.
     Only built-in rules need that, and they keep one state.
@@ -142,6 +143,7 @@ def _remove_untransferable(copy: Path, models: Path, state_copy: Path) -> list[_
             database.execute("DELETE FROM certificates WHERE instance != ''")
         database.execute(f"DELETE FROM rule_states WHERE {outdated_states(database)}")
         database.execute("DELETE FROM named_models WHERE version IN (SELECT version FROM versions WHERE NOT stored)")
+        reduce_for_export(database)
 
         files = []
         for row in database.execute("SELECT version, sha256 FROM rule_states").fetchall():

@@ -1,7 +1,7 @@
 """Tells a project's code and settings from its data and secrets, for what is sent to pods and sites or kept by a run.
 
-Only Python files are passed on by default, and `listing` adds those of `learner.files`. A file of an unknown type
-counts as data, unless it is listed by its own path.
+Only the lists of packages are passed on by default. `listing` adds the imported modules and those of `learner.files`. A
+file of an unknown type counts as data, unless it is listed by its own path.
 
 A settings file also counts as data if it is below the path of a mounted volume, at the path that the learner parameter
 `data` gives, or in a folder named `data`, `dataset` or `datasets`. The exception is a YAML file without a table in a
@@ -20,7 +20,7 @@ from metisfl.project import RUN_MARKER, RUNS_FOLDER
 from metisfl.project.records import looks_like_records
 from metisfl.project.remembering import remembered
 from metisfl.sites import SITE_KEY, ledger
-from metisfl.user_code.credentials import has_credentials, is_name_of_key, may_have_secret
+from metisfl.user_code.credentials import NO_SECRET, is_name_of_key, line_of_secret
 
 if TYPE_CHECKING:
     from pathspec import GitIgnoreSpec
@@ -66,6 +66,7 @@ class Reason(StrEnum):
     LINK = "link to a folder, or to a file that is not sent"
     NOT_NEEDED = "not needed by learners"
     NOT_LISTED = "not in learner.files"
+    NOT_IMPORTED = "neither imported nor in learner.files"
     NOT_FOUND = "in learner.files, but not found"
     UNREADABLE = "not readable"
     TOO_MANY = "too many files"
@@ -114,10 +115,10 @@ def _reason_against_file(path: Path, root: Path) -> Reason | None:
     if has_name_of_key(path, root):
         return Reason.KEY
     if suffix == ".py":
-        return Reason.KEY if has_key(path) else None
+        return Reason.KEY if has_secret(path.name, first_bytes(path)) else Reason.NOT_IMPORTED
     if suffix not in SETTINGS_SUFFIXES or path.stat().st_size > MAX_SETTINGS_BYTES or is_in_data_folder(path, root):
         return Reason.DATA
-    if has_key(path):
+    if has_secret(path.name, first_bytes(path)):
         return Reason.KEY
     return None if describes_packages(path) else Reason.NOT_LISTED
 
@@ -153,20 +154,24 @@ def has_name_of_key(path: Path, root: Path) -> bool:
     return path.suffix.lower() != ".py" and (is_in_key_folder or is_name_of_key(path.name))
 
 
-def has_key(path: Path) -> bool:
-    """Return whether the beginning of a file contains a private key, a password or a model key."""
-    return _content_has_key(path.name, first_bytes(path))
-
-
-@remembered
-def _content_has_key(name: str, content: bytes) -> bool:
-    return has_credentials(content, is_code=name.lower().endswith(".py")) or contains_key(content)
-
-
 @remembered
 def has_secret(name: str, content: bytes) -> bool:
-    """Return whether a file is better not stored. This finds more than `has_key`, and is wrong more often."""
-    return may_have_secret(content, is_code=name.endswith(".py")) or contains_key(content)
+    """Return whether a file may contain a key, a password or a model key, so that it is neither sent nor kept."""
+    return _line_of_secret(name, content) is not None or contains_key(content)
+
+
+def secret_problem(name: str, content: bytes) -> str:
+    """Return where a file that `has_secret` has it, and what to do. The text does not quote the secret."""
+    if contains_key(content):
+        return f"{name} contains a model key (remove it, and give it to learners in a file or a Secret)"
+    return (
+        f"{name} {Reason.KEY} in line {_line_of_secret(name, content)} (read it from an environment variable, or if it "
+        f"is none, end that line with the comment `# {NO_SECRET}`)"
+    )
+
+
+def _line_of_secret(name: str, content: bytes) -> int | None:
+    return line_of_secret(content, is_code=name.lower().endswith(".py"))
 
 
 def first_bytes(path: Path, size: int = _SEARCHED_BYTES) -> bytes:

@@ -1,12 +1,12 @@
-"""Decides which files belong to a study, for runs, pods and sites alike: its Python files and those of `learner.files`.
+"""Decides which files belong to a study, for runs, pods and sites alike: the imported and the listed ones.
 
-A listed file is still left out if it is data or a secret. A folder or a pattern lists only small settings files that
-git does not ignore, because nobody has looked at each of its files.
+A file of `learner.files` is still left out if it is data or a secret. A folder or a pattern lists only modules and
+small settings files that git does not ignore, because nobody has looked at each of its files.
 """
 
 import os
 from collections import Counter, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
@@ -15,12 +15,18 @@ from pathlib import Path
 from metisfl import workspace
 from metisfl.project import file_rules
 from metisfl.project.file_rules import MAX_BYTES, MAX_SETTINGS_BYTES, SETTINGS_SUFFIXES, Reason
+from metisfl.project.modules import files_of, imported_files, script_names
 from metisfl.spec import FederationSpec
+
+ALL_MODULES = "**/*.py"
+"""The entry of `learner.files` that lists all Python files."""
 
 _MOST_ENTRIES = 3000
 _MOST_IN_SUBFOLDER = 300
 _MOST_OF_ONE_TYPE = 10
 """More files of one type in a folder are examples, such as images."""
+
+_UNLESS_LISTED = (Reason.NOT_LISTED, Reason.NOT_IMPORTED)
 
 Reasons = dict[Path, Reason | None]
 """Why each file or whole folder is left out. The files of the study have None."""
@@ -37,18 +43,29 @@ class Listing:
     data: Sequence[Path] = ()
     """The files and folders that volumes or the parameter `data` name."""
 
+    imported: Mapping[str, bytes] = field(default_factory=dict)
+    """The content of each module that the study runs or imports, by its name, whether it is left out or not."""
+
     @classmethod
-    def of(cls, root: Path, spec: FederationSpec | None, *, is_bounded: bool = False) -> Listing:
+    def of(
+        cls,
+        root: Path,
+        spec: FederationSpec | None,
+        chosen: Mapping[str, bytes] | None = None,
+        *,
+        is_bounded: bool = False,
+    ) -> Listing:
         """List the folder `root`, whose path has no links. Raises OSError.
 
-        If it `is_bounded`, folders with many files are left out, so a home folder or a million images cost no time.
+        `chosen` has further files whose imports belong to the study, such as those of a ConfigMap. If the listing
+        `is_bounded`, folders with many files are left out, so a home folder or a million images cost no time.
         """
         reasons = dict(sorted(_walk(root, is_bounded=is_bounded)))
         data = _data_in(root, spec) if spec else []
         for path, reason in reasons.items():
             if reason in (None, Reason.NOT_LISTED) and _is_data(path, root, data):
                 reasons[path] = Reason.DATA
-            elif reason in (None, Reason.NOT_LISTED) and path.is_symlink():
+            elif reason in (None, *_UNLESS_LISTED) and path.is_symlink():
                 reasons[path] = reasons.get(path.resolve(), Reason.LINK)
 
         listed = []
@@ -60,9 +77,15 @@ class Listing:
             for match in matches or [path]:
                 if reasons.setdefault(match, Reason.NOT_FOUND):
                     listed.append(match)
-                if reasons[match] is Reason.NOT_LISTED:
+                if reasons[match] in _UNLESS_LISTED:
                     reasons[match] = _reason_against_listed(match, root, data)
-        return cls(reasons, listed, data)
+
+        modules = [path.relative_to(root).as_posix() for path in listed if reasons[path] is None]
+        imported = _imported(root, spec, modules, chosen or {})
+        for name in imported:
+            if reasons.get(root / name) in (Reason.NOT_IMPORTED, Reason.RECORDS):
+                reasons[root / name] = None
+        return cls(reasons, listed, data, imported)
 
     def is_listed(self, file: Path) -> bool:
         """Return whether `learner.files` names a file, and it is neither data nor a secret."""
@@ -89,6 +112,23 @@ class Listing:
                 )
                 if may_be_of_model and not is_given_as_data and not file_rules.has_records(path):
                     yield path
+
+
+def _imported(
+    root: Path, spec: FederationSpec | None, listed: Sequence[str], chosen: Mapping[str, bytes]
+) -> dict[str, bytes]:
+    """Read the modules that the spec names, the `listed` and `chosen` ones, and all that they import."""
+
+    def read(name: str) -> bytes | None:
+        if name in chosen:
+            return chosen[name]
+        # Unlike Path.is_file, this function accepts any text.
+        return (root / name).read_bytes() if name.endswith(".py") and os.path.isfile(root / name) else None  # noqa: PTH113
+
+    entrypoints = [spec.learner.entrypoint, *spec.controller_entrypoints] if spec else []
+    starts = [*listed, *chosen, *(file for entrypoint in entrypoints for file in files_of(entrypoint))]
+    sources = imported_files(starts, read, list(script_names(spec, root)) if spec else [])
+    return {name: source for name, source in sorted(sources.items()) if name.endswith(".py")}
 
 
 def _walk(root: Path, *, is_bounded: bool) -> Iterator[tuple[Path, Reason | None]]:

@@ -1,7 +1,7 @@
 """A study, frozen once: its spec, its files and one digest. Nothing here imports the user's code.
 
 The files are the project's Python files, and the others that `learner.files` lists. Local processes import these
-contents (`frozen_imports`), and the controller keeps them, so what ran is what was kept.
+contents (`frozen_imports`), and the controller keeps the imported and the listed ones, so what ran is what was kept.
 """
 
 import re
@@ -9,13 +9,13 @@ import zipfile
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import islice, pairwise
-from pathlib import Path, PurePosixPath
+from itertools import islice
+from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from metisfl import workspace
-from metisfl.project.file_rules import MAX_BYTES, SETTINGS_SUFFIXES, Reason, has_secret
+from metisfl.project.file_rules import MAX_BYTES, SETTINGS_SUFFIXES, Reason, has_secret, secret_problem
 from metisfl.project.listing import Listing
+from metisfl.project.modules import possibly_imported, script_names
 from metisfl.project.records import looks_like_records
 from metisfl.spec import FederationSpec
 from metisfl.text import listed
@@ -23,11 +23,7 @@ from metisfl.user_code.code_digest import INSTALL_FOLDERS, code_of, digest_of, i
 from metisfl.user_code.kept_code import CodeFiles, unpacked
 
 _MOST_UNLISTED = 100
-_OTHER_IMPORT = re.compile(
-    rb"""\b(?:import_module|__import__)\((?:["'](\w+)[\w.]*["']\))?"""
-    rb"|\b(?:spec_from_file_location|runpy|pydoc|sys\.path)"
-)
-"""An import without an `import` statement. The group has its package, or is empty if that can be any."""
+_OWN_PACKAGE = re.compile(r"(^|/)metisfl(_\w+)?/")
 
 
 @dataclass(frozen=True)
@@ -65,8 +61,8 @@ class Study:
         project = next(with_code, folders[0]).resolve()
         is_installed = project.name in INSTALL_FOLDERS
         has_own_code = bool(entrypoints or spec.learner.command) and not is_installed
-        listing = Listing.of(project, spec, is_bounded=True) if has_own_code else Listing()
-        files = {**_contents(project, listing), **embedded}
+        listing = Listing.of(project, spec, embedded, is_bounded=True) if has_own_code else Listing()
+        files = {**_contents(project, listing), **listing.imported, **embedded}
 
         def read(name: str) -> bytes | None:
             if name not in files and (project / name).is_file():
@@ -74,14 +70,13 @@ class Study:
             return files.get(name)
 
         # What the spec names and imports is frozen too, even if git ignores it or it contains a secret.
-        scripts = [name for name in _script_names(spec, project) if read(name) is not None]
+        scripts = [name for name in script_names(spec, project) if read(name) is not None]
         modules = [*(each.partition(":")[0] for each in entrypoints), *map(_module_of, scripts)]
         imported = imported_sources(modules, read, is_installed=is_installed)
 
         # If all modules are imported by name, the others cannot affect the result, such as one that draws plots.
         has_settings = any(not name.endswith(".py") for name in files)
-        packages = tuple(name.decode() for source in imported.values() for name in _OTHER_IMPORT.findall(source))
-        may_import_any = has_settings or spec.learner.command or any(name.startswith(packages) for name in files)
+        may_import_any = has_settings or spec.learner.command or possibly_imported(files, imported)
         used = dict(files if may_import_any else imported)
         for name, content in embedded.items():
             used[name] = re.sub(rb"[0-9a-f]{32}", b"", content)  # Cloudpickle gives each class a random id.
@@ -92,7 +87,7 @@ class Study:
     @cached_property
     def script(self) -> str:
         """The Python file that the command names, or an empty text."""
-        return next((name for name in _script_names(self.spec, self.project) if name in self.files), "")
+        return next((name for name in script_names(self.spec, self.project) if name in self.files), "")
 
     @cached_property
     def kept(self) -> CodeFiles:
@@ -104,11 +99,13 @@ class Study:
         if self._why_nothing_is_kept:
             return CodeFiles(sha256=sha256)
 
-        kept = {name: content for name, content in sorted(self.files.items()) if self._may_be_kept(name)}
+        if not sha256:  # A script may import any module.
+            sources = (name for name in self.files if name.endswith(".py") and self._may_be_kept(name))
+            sha256 = digest_of(self.script, {name: self.files[name] for name in sources})
+        kept = {name: content for name, content in sorted(self._own.items()) if self._may_be_kept(name)}
         modules = {name: kept[name] for name in kept if name.endswith(".py")}
         settings = {name: kept[name] for name in kept if name not in modules}
-        sha256 = sha256 or digest_of(self.script, modules)
-        return CodeFiles(sha256=sha256, files=modules, settings=settings, script=self.script)
+        return CodeFiles(sha256=sha256, files=modules, settings=settings, script=self.script, is_selected=True)
 
     def notes(self) -> Iterator[str]:
         """Yield what the user should know before the training."""
@@ -121,6 +118,9 @@ class Study:
         reasons = {self._name(path): self.listing.reasons[path] or Reason.TOO_LARGE for path in self.listing.listed}
         if left_out := [f"{name} ({reason})" for name, reason in reasons.items() if name not in self.files]:
             yield f"note: the run keeps no copy of {listed(left_out)}"
+        for name, content in self.listing.imported.items():
+            if name not in self._required and has_secret(name, content):
+                yield f"note: the run keeps no copy of a module, because {secret_problem(name, content)}"
         # A learner's class reports which files it reads, but a script runs in processes of its own.
         words = [word.removeprefix("./") for word in self.spec.learner.command or ()]
         if words and (names := [name for name in self.unlisted if name.endswith(SETTINGS_SUFFIXES) or name in words]):
@@ -130,7 +130,10 @@ class Study:
     def unlisted(self) -> list[str]:
         """The names of the project's files that a model could need, but that the run does not keep."""
         names = map(self._name, islice(self.listing.unlisted(self.project, self.spec), _MOST_UNLISTED))
-        return [name for name in names if name not in self.files] if self.kept.files else []
+        others = [name for name in names if name not in self.files]
+        # A project may contain a checkout of MetisFL, whose modules the learners import.
+        modules = [name for name in self.files if name not in self._own and not _OWN_PACKAGE.search(name)]
+        return [*others, *modules[:_MOST_UNLISTED]] if self.kept.files else []
 
     @cached_property
     def modules(self) -> Set[str]:
@@ -141,7 +144,10 @@ class Study:
     @property
     def watched(self) -> dict[Path, bytes]:
         """The listed files that any program may read from the disk, so that they must not change during a run."""
-        names = set(map(self._name, self.listing.listed)) - self.modules - self.embedded.keys()
+        # The modules that a folder or a pattern lists are there to be imported, and imports are frozen.
+        entries = {self.project / entry for entry in self.spec.learner.files or ()}
+        paths = (path for path in self.listing.listed if path.suffix != ".py" or path in entries)
+        names = set(map(self._name, paths)) - self.modules - self.embedded.keys()
         return {self.project / name: content for name, content in self.files.items() if name in names}
 
     def _may_be_kept(self, name: str) -> bool:
@@ -159,20 +165,31 @@ class Study:
         return not self.spec.learner.command and is_built_in(self.spec.learner.entrypoint)
 
     @cached_property
+    def _own(self) -> Mapping[str, bytes]:
+        """The files without those modules that the study neither imports nor lists."""
+        return {
+            name: content
+            for name, content in self.files.items()
+            if name in self.embedded or self.listing.reasons.get(self.project / name) is not Reason.NOT_IMPORTED
+        }
+
+    @cached_property
     def _required(self) -> Mapping[str, bytes]:
         """The modules without which the learners cannot start, as learners read them for their digest."""
         learner = self.spec.learner
-        if learner.command and not self.script:  # A shell script or a Makefile may start any of them.
-            return {name: content for name, content in self.files.items() if name.endswith(".py")}
+        if learner.command and not self.script:  # A shell script or a Makefile may start any listed one.
+            return {name: content for name, content in self._own.items() if name.endswith(".py")}
         module = _module_of(self.script) if learner.command else learner.entrypoint.partition(":")[0]
         return imported_sources([module], self.files.get)
 
     @cached_property
     def _why_nothing_is_kept(self) -> str:
         if not self._required:
-            return f"learner.{'command' if self.spec.learner.command else 'entrypoint'} names no file of the project"
+            if self.spec.learner.command:
+                return "learner.command names no file of the project, and learner.files lists no script"
+            return "learner.entrypoint names no file of the project"
         if secrets := [name for name, content in self._required.items() if has_secret(name, content)]:
-            return f"{secrets[0]} {Reason.KEY}"
+            return secret_problem(secrets[0], self._required[secrets[0]])
         if sum(map(len, self._required.values())) > MAX_BYTES:
             return f"it is larger than {MAX_BYTES >> 20} MiB"
         return ""
@@ -188,31 +205,26 @@ def kept_from(spec: FederationSpec, folders: Sequence[Path]) -> tuple[CodeFiles,
             # Kubernetes has the files of a ConfigMap in the folder ..data, and only links beside it.
             mounted = [folder / "..data" if (folder / "..data").is_dir() else folder for folder in folders]
             places = [unpacked(folder, Path(scratch)) for folder in mounted] or [Path(scratch)]
-            if folders and not set(places) <= set(folders):
-                # Somebody has chosen all that was sent, also with --include or with an earlier release.
-                learner = spec.learner.model_copy(update={"files": [*(spec.learner.files or ()), "*"]})
-                spec = spec.model_copy(update={"learner": learner})
             study = Study.freeze(spec, places)
-            return study.kept, list(study.notes())
+            if not folders or set(places) <= set(folders):
+                return study.kept, list(study.notes())
+            # Somebody has chosen all that was sent, also with --include or with an earlier release.
+            sent = Study.freeze(also_listing(spec, "*"), places)
+            is_selected = sent.kept.files == study.kept.files
+            return sent.kept.model_copy(update={"is_selected": is_selected}), list(sent.notes())
     except (OSError, zipfile.BadZipFile) as error:
         return CodeFiles(), [f"note: the run keeps no copy of its code, because it cannot be read ({error})"]
 
 
-def _script_names(spec: FederationSpec, project: Path) -> Iterator[str]:
-    """Yield the names of the project's Python files that the words of the command may mean."""
-    for before, word in pairwise(["", *(spec.learner.command or ())]):
-        if before in ("-m", "--module"):
-            stem = word.replace(".", "/")
-            yield from (f"{stem}/__main__.py", f"{stem}.py")
-        elif word.endswith(".py"):
-            path = PurePosixPath(word.removeprefix(f"{workspace.DIRECTORY}/").removeprefix(f"{project}/"))
-            if not path.is_absolute() and ".." not in path.parts:
-                yield str(path)
+def also_listing(spec: FederationSpec, pattern: str) -> FederationSpec:
+    """Return the spec with a further entry in `learner.files`."""
+    learner = spec.learner.model_copy(update={"files": [*(spec.learner.files or ()), pattern]})
+    return spec.model_copy(update={"learner": learner})
 
 
 def _has_code(folder: Path, spec: FederationSpec, entrypoints: Sequence[str]) -> bool:
     if spec.learner.command:
-        return any((folder / name).is_file() for name in _script_names(spec, folder.resolve()))
+        return any((folder / name).is_file() for name in script_names(spec, folder.resolve()))
     return bool(entrypoints and code_of(entrypoints[0], [folder]).files)
 
 
@@ -222,7 +234,7 @@ def _contents(project: Path, listing: Listing) -> dict[str, bytes]:
     contents = {}
     room = MAX_BYTES
     for path in dict.fromkeys([*listing.listed, *modules]):
-        if listing.reasons[path] is None and (size := path.stat().st_size) <= room:
+        if listing.reasons[path] in (None, Reason.NOT_IMPORTED) and (size := path.stat().st_size) <= room:
             contents[path.relative_to(project).as_posix()] = path.read_bytes()
             room -= size
     return contents

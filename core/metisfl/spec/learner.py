@@ -40,8 +40,9 @@ class LearnerSpec(SpecModel):
     and groups with their own env do not use it."""
 
     files: Annotated[list[_ProjectPath], Field(max_length=64)] | None = None
-    """Files of the project that the code needs beside its Python files, such as net.yaml, a folder or conf/*.yaml. A
-    run keeps them with its model, and `metisfl submit` and `metisfl offer` send them. Data and secrets are left out."""
+    """Files of the project that the code needs beside the modules that its import statements name, such as net.yaml,
+    a folder or conf/*.yaml. A run keeps them with its model, and `metisfl submit` and `metisfl offer` send them. Data
+    and secrets are left out."""
 
     source_ref: SourceRef | None = None
     """A ConfigMap with Python code that learners can import in addition to the code in the image. If you edit the

@@ -83,7 +83,7 @@ def imported_sources(modules: Iterable[str], read: Reader, *, is_installed: bool
         pending.append(module.rpartition(".")[0])
         if file := _module_file(module, read):
             sources[file] = _normalised(read(file) or b"")
-            pending += _imported_names(sources[file], package=file.split("/")[:-1])
+            pending += imported_names(sources[file], package=file.split("/")[:-1])
     return sources
 
 
@@ -102,7 +102,7 @@ def _normalised(source: bytes) -> bytes:
     return source.removeprefix(codecs.BOM_UTF8).replace(b"\r\n", b"\n")
 
 
-def _imported_names(source: bytes, package: list[str]) -> Iterator[str]:
+def imported_names(source: bytes, package: list[str]) -> Iterator[str]:
     """Yield the names that the source imports and that may be modules. Code that cannot be parsed yields nothing."""
     try:
         tree = ast.parse(source)

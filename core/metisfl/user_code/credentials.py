@@ -2,18 +2,21 @@
 
 import re
 
+NO_SECRET = "pragma: allowlist secret"
+"""The comment that accepts a false alarm in its line, as it does for the tool detect-secrets."""
+
 _KEY_NAMES = re.compile(
     r".*\.(pem|key|p12|pfx|jks|env)|id_(rsa|ecdsa|ed25519).*|"
     r"(.*[-_.])?(secrets?|credentials?|tokens?|passwords?|api[-_]?keys?|kubeconfig)([-_.].*)?",
     re.IGNORECASE,
 )
-_KEY_CONTENT = re.compile(
+_KEY_CONTENT = (
     rb"PRIVATE KEY-----|client-key-data|aws_secret_access_key\s*=\s*\w{20}|(?m:^kind: Secret\s*$)"
     rb"|://[\w.%-]*:[^\s/@${<'\"]+@"
 )
 _PASSWORD_IS = rb"(?i)(passw(or)?d|(api|secret)[-_]?key|client[-_]?secret|(access|auth|api|hf)[-_]?token)['\"]? *[:=] *"
-_PASSWORD_IN_CODE = re.compile(_PASSWORD_IS + rb"['\"][^\s'\"${<]{6,}['\"]")
-_PASSWORD_IN_SETTINGS = re.compile(_PASSWORD_IS + rb"['\"]?[^\s'\",${<]{6}")
+_PASSWORD_IN_CODE = _PASSWORD_IS + rb"['\"][^\s'\"${<]{6,}['\"]"
+_PASSWORD_IN_SETTINGS = _PASSWORD_IS + rb"['\"]?[^\s'\",${<]{6}"
 """Placeholders such as ${PASSWORD}, and short values such as null, are no passwords."""
 
 _LIKELY_SECRETS = (
@@ -37,19 +40,17 @@ def is_name_of_key(name: str) -> bool:
     return _KEY_NAMES.fullmatch(name) is not None
 
 
-def has_credentials(content: bytes, *, is_code: bool) -> bool:
-    """Return whether Python code or a settings file contains a private key or a password."""
-    password = _PASSWORD_IN_CODE if is_code else _PASSWORD_IN_SETTINGS
-    return bool(_KEY_CONTENT.search(content) or password.search(content))
-
-
-def may_have_secret(content: bytes, *, is_code: bool) -> bool:
-    """Return whether a text is better not stored. This finds more than `has_credentials`, and is wrong more often."""
-    return has_credentials(content, is_code=is_code) or any(re.search(each, content) for each in _LIKELY_SECRETS)
+def line_of_secret(content: bytes, *, is_code: bool) -> int | None:
+    """Return the number of the first line of Python code or a settings file that may have a key or a password."""
+    if NO_SECRET.encode() in content:
+        content = b"\n".join(b"" if NO_SECRET.encode() in line else line for line in content.split(b"\n"))
+    patterns = (_KEY_CONTENT, _PASSWORD_IN_CODE if is_code else _PASSWORD_IN_SETTINGS, *_LIKELY_SECRETS)
+    starts = [match.start() for pattern in patterns if (match := re.search(pattern, content))]
+    return content.count(b"\n", 0, min(starts)) + 1 if starts else None
 
 
 def is_secret_parameter(name: str, value: str) -> bool:
     """Return whether a parameter may be a secret. A short value, as in `max_tokens: 512`, is none."""
     if is_name_of_key(name) and len(value) >= _SHORTEST_SECRET:
         return True
-    return _SIGNED_URL.search(value) is not None or may_have_secret(f"{name}: {value}".encode(), is_code=False)
+    return bool(_SIGNED_URL.search(value) or line_of_secret(f"{name}: {value}".encode(), is_code=False))

@@ -41,6 +41,9 @@ KERAS_BACKEND = (
     "`pip install 'tensorflow[and-cuda]'`, or set KERAS_BACKEND to torch or jax"
 )
 
+LIST_MODULE = "if it is a file of the project, list it in learner.files"
+"""The advice for a missing module. Only those that an `import` statement names are sent and kept without that."""
+
 
 class CodeError(Exception):
     """The class of an entrypoint cannot be imported."""
@@ -99,7 +102,7 @@ class ClassKind[T]:
                 raise CodeError(f"entrypoint {entrypoint}: there is no module '{error.name}'; {where}") from None
             raise CodeError(
                 f"entrypoint {entrypoint}: importing {module_name} needs the module '{error.name}', "
-                f"which is not installed (in a cluster: in the {self.component} image){_keras_backend_advice(error)}"
+                f"which is not installed (in a cluster: in the {self.component} image){_missing_module_advice(error)}"
             ) from error
         except BaseException as error:
             raise CodeError(f"entrypoint {entrypoint}: importing {module_name} raised {explain(error)}") from error
@@ -133,7 +136,7 @@ def explain(error: BaseException) -> str:
     where = location(traceback.extract_tb(error.__traceback__))
     if where:
         text += f" ({where})"
-    return text + _keras_backend_advice(error)
+    return text + _missing_module_advice(error)
 
 
 def location(frames: Iterable[traceback.FrameSummary]) -> str:
@@ -168,9 +171,9 @@ def _outside_this_project(frames: Iterable[traceback.FrameSummary]) -> list[trac
     return outside
 
 
-def _keras_backend_advice(error: BaseException) -> str:
-    """Advice to append to a message, if Keras was imported without its default backend; otherwise empty."""
+def _missing_module_advice(error: BaseException) -> str:
+    """Advice to append to a message, if a module is missing; otherwise empty."""
     if not isinstance(error, ModuleNotFoundError):
         return ""
     missing_package = str(error.name).partition(".")[0]
-    return f"; {KERAS_BACKEND}" if missing_package == "tensorflow" else ""
+    return f"; {KERAS_BACKEND}" if missing_package == "tensorflow" else f"; {LIST_MODULE}"

@@ -50,6 +50,9 @@ class CodeFiles(_Document):
     script: _FileName = ""
     """The file of the training script, if this is the code of one. Copies of release 0.7.0 do not name it."""
 
+    is_selected: bool = False
+    """Whether it has only imported and listed files. Up to release 0.11.0, a run kept all Python files."""
+
     @property
     def contents(self) -> dict[str, bytes]:
         return self.files | self.settings

@@ -22,7 +22,7 @@ from metisfl_driver.display.interface import Display
 from metisfl_driver.local.browser import open_page
 from metisfl_driver.local.folder import stored_fields
 from metisfl_driver.local.folder.address import SiteAddress, earlier_page_port
-from metisfl_driver.local.folder.origin import Origin
+from metisfl_driver.local.folder.origin import Origin, offers_all_modules
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, new_folder
 from metisfl_driver.local.frozen_code import frozen_code
@@ -179,6 +179,7 @@ class Definition:
             import_paths=tuple(study.folders[1:]),
             key_file=key_file and key_file.absolute(),
             startup_timeout=startup_timeout,
+            selects_modules=not (resume and offers_all_modules(folder)),
         )
 
         key_file = key_file_of(self.federation.spec, folder, key_file, continues=resume or archive is not None)

@@ -77,6 +77,7 @@ class Submission:
         """Lines that say what is sent, and what is not."""
         if self.source is not None:
             yield from _source_lines(self.project, self.source["metadata"]["name"])
+            yield from (f"warning: {warning}" for warning in self.project.selection.warnings)
         if self.controller_source is not None:
             yield f"the controller gets {', '.join(self.project.controller_files)}, and installs nothing"
         if volume := self.project.model_volume:

@@ -12,12 +12,14 @@ from pathlib import Path, PurePosixPath
 from metisfl import workspace
 from metisfl.host.files import TextError, read_text
 from metisfl.project.file_rules import Reason
+from metisfl.project.listing import ALL_MODULES
+from metisfl.project.study import also_listing
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.loading import federation_file
 from metisfl.spec.pods import PodOptions
 from metisfl.spec.reading.documents import parse_documents
 from metisfl_driver.submission import SubmissionError
-from metisfl_driver.submission.files import SelectedFiles, select
+from metisfl_driver.submission.files import SelectedFiles, refuse_secrets, select
 from metisfl_driver.submission.model_volume import ModelVolume
 
 
@@ -49,7 +51,9 @@ class Project:
             controller_source = federation.spec.controller.source_ref
             embedded = contents.source(learner_source.name) if learner_source else {}
             embedded_for_controller = contents.source(controller_source.name) if controller_source else {}
-            selection = select(file.parent, include, federation.spec)
+            in_config_maps = embedded_for_controller | embedded
+            refuse_secrets({name: text.encode() for name, text in in_config_maps.items()})
+            selection = select(file.parent, include, federation.spec, in_config_maps)
             modules = _top_level_modules(selection) if _custom_modules(federation) else {}
             submitted_objects = {f"ConfigMap {source.name}" for source in (learner_source, controller_source) if source}
             other_objects = [name for name in _other_object_names(contents) if name not in submitted_objects]
@@ -77,10 +81,17 @@ class Project:
 
     @classmethod
     def for_sites(
-        cls, folder: Path, federation: Federation, embedded: dict[str, str], include: Sequence[str]
+        cls,
+        folder: Path,
+        federation: Federation,
+        embedded: dict[str, str],
+        include: Sequence[str],
+        *,
+        all_modules: bool,
     ) -> Project:
         """Select the files in `folder` for an existing federation's sites. Raises SubmissionError and OSError."""
-        selection = select(folder, include, federation.spec, records=False)
+        spec = also_listing(federation.spec, ALL_MODULES) if all_modules else federation.spec
+        selection = select(folder, include, spec, embedded, records=False)
         return cls(folder, federation, selection, embedded, controller_files={}, other_objects=[])
 
     @property
@@ -198,7 +209,7 @@ class Project:
         if not may_name_data:
             return None
         for name, reason in self.selection.left_out.items():
-            is_needed = name.startswith(prefix) and reason is not Reason.NOT_NEEDED
+            is_needed = name.startswith(prefix) and reason not in (Reason.NOT_NEEDED, Reason.NOT_IMPORTED)
             if is_needed and not _is_mounted(name, group):
                 # Keys and links are only sent if --include has their own paths.
                 to_include = name if reason in (Reason.KEY, Reason.LINK) else value
@@ -228,7 +239,7 @@ def _path_in_pods(path: str) -> PurePosixPath:
 
 
 def _how_to_send(path: str, reason: Reason) -> str:
-    if reason is Reason.NOT_LISTED:
+    if reason in (Reason.NOT_LISTED, Reason.NOT_IMPORTED):
         return f"add {path} to that list"
     return f"mount a volume with it below {workspace.DIRECTORY}, or send it with --include {path}"
 

@@ -16,14 +16,25 @@ from typing import Any
 from metisfl.wire.values import decode_values, encode_values
 from metisfl_learner.script.exchange import RETURNED_VALUES, Exchange, ScriptContext
 from metisfl_learner.script.keeping import Kept
-from metisfl_learner.script.loop import Epoch, Evaluate, Loop, Version, refusals, report_data_error
+from metisfl_learner.script.loop import (
+    Epoch,
+    Evaluate,
+    Loop,
+    Version,
+    advise_on_missing_module,
+    refusals,
+    report_data_error,
+)
 from metisfl_learner.script.names import ScriptNames
 from metisfl_learner.script.progress import OWN_PROGRESS
+from metisfl_learner.user_code import unlisted_files
 
 __all__ = ["Epoch", "ScriptContext", "context", "federate", "report", "rounds", "send_values"]
 
-# A script usually reads its data before it calls any function of this module.
+# A script usually reads its data and imports its modules before it calls any function of this module.
 atexit.register(report_data_error)
+atexit.register(advise_on_missing_module)
+unlisted_files.watch()
 
 
 def rounds(

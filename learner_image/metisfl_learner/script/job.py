@@ -104,7 +104,7 @@ class Job:
         self._guard = subprocess.Popen(
             [sys.executable, "-I", "-S", process_guard.__file__, self.exchange.folder, *command.arguments],
             cwd=command.folder,
-            env=inherited(os.environ, ()) | variables,
+            env=inherited(os.environ, [LearnerVariable.UNLISTED_FILES]) | variables,
             stdin=subprocess.PIPE,
             start_new_session=True,
         )

@@ -18,6 +18,8 @@ from typing import Any, Literal, Self, get_args
 
 import numpy as np
 
+from metisfl.user_code.entrypoints import LIST_MODULE
+from metisfl.variables import LearnerVariable
 from metisfl.wire.own_state import check_state
 from metisfl.wire.tensor_files import widest_first
 from metisfl_learner.checks.example_sets.counting import count_examples
@@ -49,6 +51,7 @@ from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.models import ScriptModel, complete, model_of, place_of
 from metisfl_learner.script.names import ScriptNames
 from metisfl_learner.script.progress import OWN_PROGRESS, Pass
+from metisfl_learner.user_code import unlisted_files
 
 type Evaluate = Callable[[], Mapping[str, Any] | Evaluation]
 Version = Literal["final", "result"]
@@ -382,6 +385,8 @@ class Loop:
         return self._exchange.write_state(StateFile.FROM_SCRIPT if self._rank == 0 else None, OWN_STATE)
 
     def _send_warnings(self, model: ScriptModel) -> None:
+        if problem := unlisted_files.module_problem():
+            model.warnings[unlisted_files.REASON] = problem
         if model.warnings:
             self._exchange.write(warnings_name(self._rank), model.warnings)
 
@@ -463,6 +468,13 @@ def report_data_error() -> None:
         with suppress(OSError, SystemExit):
             if (exchange := Exchange.of_script()) is not None:
                 (exchange.folder / DATA_ERROR).touch()
+
+
+def advise_on_missing_module() -> None:
+    """End the traceback with advice, if a missing module ends a script that a learner has started."""
+    error = getattr(sys, "last_value", None)
+    if isinstance(error, ModuleNotFoundError) and LearnerVariable.EXCHANGE_DIR in os.environ:
+        print(f"metisfl: {error.name} is missing; {LIST_MODULE}", file=sys.stderr)
 
 
 def _end_with_learner(exchange: Exchange) -> None:

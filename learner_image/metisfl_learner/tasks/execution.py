@@ -64,7 +64,7 @@ from metisfl_learner.terms import Terms
 from metisfl_learner.updates.encoder import Content, Stores, UpdateEncoder
 from metisfl_learner.updates.results import ReceivedModel, Result, Trained
 from metisfl_learner.updates.share import NoisyGradients
-from metisfl_learner.user_code import checks, frozen
+from metisfl_learner.user_code import checks, frozen, unlisted_files
 from metisfl_learner.user_code.checks import Description, LearnerError, RaisedError
 from metisfl_learner.user_code.loading import EntrypointError, construct, explain
 from metisfl_learner.warnings.lost_state import StateWarnings, ends_with_pod
@@ -517,6 +517,7 @@ def fit(
     outcome = _call("train()", observed_training, learner)
 
     checks.require_type("train()", outcome, TrainingResult)
+    unlisted_files.warn_if_imported(prepared.context)
     report = checks.training_report(outcome, training, clock() - started_at)
     if task.HasField("instruction"):
         report.model = task.instruction.model

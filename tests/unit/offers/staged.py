@@ -7,6 +7,7 @@ from metisfl.backoff import Backoff
 from metisfl.sites.outcome import TOLD
 from metisfl.spec import parse_federation
 from metisfl_driver.local.folder.bundles import write_bundles
+from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_site.offers import folder, records, review
@@ -63,6 +64,7 @@ class Stage(Consortium):
         document["metadata"]["annotations"] = {f"study.metisfl.dev/{key}": text for key, text in (stated or {}).items()}
         federation, place = parse_federation(document), RunFolder(self.root / run)
         write_bundles(federation, place, prepare_run(place, federation, resume=False), "127.0.0.1:1")
+        Origin(directory=self.project, project=self.project, selects_modules=True).save(place)
 
     def where(self):
         return ["--sites", self.root / "cards", "--sign", self.root / "signing", "--to", self.root / "inbox"]

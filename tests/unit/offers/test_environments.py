@@ -32,7 +32,7 @@ def stage(staged, tmp_path):
 
 def test_the_steward_sees_the_environment_and_approves_its_name(stage):
     (stage.project / "requirements.txt").write_text("tiny>=2\n")
-    (stage.project / "more.py").write_text("import json, tiny, nowhere\n")
+    (stage.project / "learner.py").write_text("import json, tiny, nowhere\n")
     study = stage.receive("study", learner=naming("one"))
     shown = stage.command("show", "study")
     assert "  environment  one\n" in shown
@@ -145,7 +145,7 @@ def test_the_coordinator_finds_the_gaps_of_each_environment(stage):
     assert str(stage.root) not in file.read_text()
     assert yaml.safe_load(file.read_text())["spec"]["packages"]["one/tiny"] == "1.0"
     (stage.project / "requirements.txt").write_text("tiny>=2\n")
-    (stage.project / "more.py").write_text("import tiny\n")
+    (stage.project / "learner.py").write_text("import tiny\n")
 
     def checked(environment, status):
         learner = {name: value for name, value in naming(environment).items() if value}

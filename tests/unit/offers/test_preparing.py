@@ -109,7 +109,9 @@ def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
         "'ward' is declared as numeric",
     ):
         assert expected in printed
-    (stage.project / "more.py").write_text("import absent\ntry:\n    import optional\nexcept ImportError:\n    pass\n")
+    (stage.project / "learner.py").write_text(
+        "import absent\ntry:\n    import optional\nexcept ImportError:\n    pass\n"
+    )
     (stage.project / "requirements.txt").write_text("numpy<1\n")
     stage.names = [SITE, "site-b"]
     printed = check(1)

@@ -12,6 +12,7 @@ from metisfl.project import file_rules
 from metisfl.project.records import looks_like_records
 from metisfl.spec import parse_federation
 from metisfl_cli.offer_making import OfferedCode, OfferedFederation
+from metisfl_driver.submission import SubmissionError
 from metisfl_driver.submission.sending import SubmitArguments
 
 
@@ -108,6 +109,7 @@ def test_records_are_only_offered_by_their_own_paths(staged):
     (stage.project / "extra").mkdir()
     (stage.project / "extra" / "tried.json").write_text(table)
     (stage.project / "pasted.py").write_text(f"ROWS = {table}")
+    (stage.project / "learner.py").write_text("import pasted")
     stage.prepare("one")
     printed = stage.send("one", "--dry-run", "--include", "extra")
     assert not list((stage.root / "inbox").iterdir())
@@ -116,6 +118,24 @@ def test_records_are_only_offered_by_their_own_paths(staged):
     assert "which look like tables: pasted.py\n" in printed
     assert "which look like tables: extra/tried.json, " in stage.send("one", "--include", "extra/tried.json")
     assert "extra/tried.json" in stage.folder.study("one").offer.files
+
+
+def test_only_the_offer_of_a_run_that_an_earlier_release_has_started_has_all_modules(staged):
+    stage = staged()
+    (stage.project / "plot.py").write_text("")
+    (stage.project / "warehouse.py").write_text('DB_PASS = "made-up-word"')
+    stage.prepare("one")
+    assert "code: learner.py\n" in stage.send("one", "--dry-run")
+    origin = stage.root / "one" / "origin.json"
+    origin.write_text(json.dumps({"directory": str(stage.project), "project": str(stage.project)}))
+    assert "code: learner.py, plot.py\n" in stage.send("one", "--dry-run")
+
+
+def test_a_secret_in_the_config_map_of_a_federation_is_not_offered(staged):
+    embedded = {"learner.py": 'DB_PASS = "made-up-word"'}
+    source = OfferedFederation(parse_federation(staged().federation("one")), "uid", {}, embedded)
+    with pytest.raises(SubmissionError, match=r"learner\.py may contain a key or password in line 1"):
+        OfferedCode.of(source, None, ())
 
 
 def test_submit_sends_included_ones_with_a_warning(staged):

@@ -1,4 +1,3 @@
-from metisfl.project import file_rules
 from metisfl.project.remembering import remembered
 
 
@@ -14,13 +13,3 @@ def test_a_file_is_checked_again_only_with_another_name_or_content():
 
     assert [is_long(*file) for file in files * 2] == [False, True, False] * 2
     assert checked == files
-
-
-def test_a_password_that_is_added_to_a_checked_file_is_found(tmp_path):
-    file = tmp_path / "settings.py"
-    file.write_text('username = "hunter22"\n')
-    assert not file_rules.has_key(file)
-
-    file.write_text('password = "hunter22"\n')
-
-    assert file_rules.has_key(file)

@@ -1,5 +1,6 @@
 """Predictions and exports use the code that made a version, in a run's folder, in an archive and from a cluster."""
 
+import base64
 import json
 import runpy
 import shutil
@@ -93,7 +94,7 @@ def test_an_archive_has_the_code_of_its_result_and_no_data_or_secrets(patients):
         first = read_code(file).copies[1]
         assert file.tell() < len(content) / 1.02, "the models are not read"
     assert (list(first.code.files), first.parameters) == (
-        ["learner.py", "predict.py"],
+        ["learner.py"],
         {"site": {"data": "gone.csv", "max_tokens": "512"}},
     )
 
@@ -111,6 +112,24 @@ def test_the_code_of_a_submitted_project_is_kept():
     Path(ARCHIVE).write_bytes(zipped(files))
     copy = CodeCopy.of(parse_federation(federation()).spec, copied())
     assert CodeCopy.model_validate_json(copy.to_json()).code.contents == {name: files[name] for name in list(files)[:3]}
+
+
+def test_the_exports_of_a_run_of_release_0_11_lack_the_scripts_beside_its_code(patients):
+    project()
+    train(network(2), table=TABLE)
+    with closing(sqlite3.connect("run/history.sqlite", isolation_level=None)) as history:
+        copy = json.loads(CodeHistory.read(history).latest.to_json())
+        del copy["code"]["is_selected"]
+        copy["code"]["files"]["notes.py"] = notes = base64.urlsafe_b64encode(b"# Ada Lovelace has withdrawn").decode()
+        history.execute("UPDATE code_copies SET document = ?", [json.dumps(copy)])
+    assert command("export", "./run", "-o", "run.tar").exit_code == 0
+    assert command("model", "export", "run", "-o", "exported").exit_code == 0
+    shutil.rmtree("project")
+
+    assert notes.encode() in Path("run/history.sqlite").read_bytes()
+    assert notes.encode() not in Path("run.tar").read_bytes()
+    assert [file.name for file in Path("exported/code").iterdir()] == ["learner.py"]
+    assert_predicts("run.tar", patients, nn.ReLU)
 
 
 @pytest.mark.parametrize("name", ["../up.py", "/etc/x.py", "a\\..\\..\\b.py", "C:x.py"])
@@ -202,7 +221,7 @@ def test_the_model_of_a_training_script_is_not_changed_by_an_edit(script, comman
     Path("project/start.sh").write_text('# See predict.py\nexec python "train.py"')
     Path("project/train.py").rename(f"project/{script}")
     model = runpy.run_path("project/network.py")["build_network"]()
-    train(model, command=command.split())
+    train(model, command=command.split(), files=[script] if command.startswith(("sh ", "make ")) else None)
     Path("project/network.py").write_text(Path("project/network.py").read_text().replace("ReLU", "Tanh"))
 
     x = torch.randn(20, 2)

@@ -116,7 +116,8 @@ def test_each_record_and_each_row_gets_one_answer(patients):
 
 def test_predict_keeps_two_projects_apart_in_threads_and_leaves_the_caller_as_it_is():
     for factor in (1, 10):
-        own_run("x[0] * __import__('fac' + 'tor').VALUE", {"factor.py": f"VALUE = {factor}"}, name=f"run{factor}")
+        files = {"factor.py": f"VALUE = {factor}"}
+        own_run("x[0] * __import__('fac' + 'tor').VALUE", files, name=f"run{factor}", listed=list(files))
         Path("project").rename(f"project{factor}")
 
     def state():

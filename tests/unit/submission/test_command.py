@@ -36,15 +36,17 @@ def files_in(source: dict[str, Any]) -> dict[str, bytes]:
 
 
 def test_a_dry_run_prints_the_objects_and_lists_the_files(project: Write) -> None:
-    folder = project({"pkg/a.py": "A = 1", "table.csv": "1", "requirements.txt": "pluggy"})
+    sent = {"learner.py": b"import pkg.a", "pkg/a.py": b"A = 1", "requirements.txt": b"pluggy"}
+    folder = project(sent | {"table.csv": "1", "plot.py": ""})
     source, federation = objects(folder, "-n", "lab")
     assert is_pinned(source)
-    assert files_in(source) == {"learner.py": b"import json\n", "pkg/a.py": b"A = 1", "requirements.txt": b"pluggy"}
+    assert files_in(source) == sent
     assert federation["spec"]["learner"]["sourceRef"] == {"name": source["metadata"]["name"]}
     assert parse_federation(federation).metadata.namespace == source["metadata"]["namespace"] == "lab"
     listing = submit(folder, "--dry-run").stderr
     assert "  pkg/a.py\n" in listing
     assert "  table.csv (data" in listing
+    assert "  plot.py (neither imported nor in learner.files)" in listing
     assert "pods install pluggy==" in listing
 
 
@@ -92,6 +94,8 @@ def test_code_in_the_federation_file_is_sent_as_a_local_run_uses_it(project: Wri
     folder = project({"federation.yaml": text})
     assert files_in(objects(folder)[0]) == {"learner.py": b"embedded"}
     assert "with kubectl: PersistentVolumeClaim scans\n" in submit(folder, "--dry-run").stderr
+    project({"federation.yaml": text.replace("embedded", "'DB_PASS = \"made-up-word\"'")})
+    assert "nothing is sent, because learner.py may contain a key" in submit(folder, "--dry-run").stderr
 
 
 @pytest.mark.parametrize("is_mounted", [False, True])

@@ -17,8 +17,13 @@ from tests.unit.submission.conftest import Write
 KEY = "-----BEGIN EC PRIVATE KEY-----"
 
 
+def selected(folder, include=(), listed=()):
+    spec = load_federation(folder / "federation.yaml", [f"learner.files={json.dumps(listed)}"]).spec
+    return select(folder, include, spec)
+
+
 def with_listed(folder, *files):
-    return select(folder, spec=load_federation(folder / "federation.yaml", [f"learner.files={json.dumps(files)}"]).spec)
+    return selected(folder, listed=files)
 
 
 def test_code_and_listed_settings_are_sent_and_data_keys_and_runs_are_not(project: Write) -> None:
@@ -53,7 +58,7 @@ def test_the_settings_of_a_data_set_are_sent_and_its_records_are_not(project: Wr
 
 def test_the_state_directory_of_a_site_is_not_sent(project: Write) -> None:
     names = ("ledger.jsonl", "privacy.json", "privacy-budget.json", "group-1/settings.json")
-    selection = select(project({f"metisfl-sites/study-a/{name}": "{}" for name in names}))
+    selection = selected(project({f"metisfl-sites/study-a/{name}": "{}" for name in names}))
     assert selection.left_out == {"metisfl-sites/study-a/": Reason.SITE}
     assert set(selection.sent) == {"learner.py"}
 
@@ -91,34 +96,34 @@ def test_gitignore_files_mean_what_they_mean_to_git(project: Write) -> None:
     exclude.write_text("build.py\nlocal_keep.py\n")
     command = ["git", "ls-files", "--others", "--exclude-per-directory=.gitignore", f"--exclude-from={exclude}"]
     listed = subprocess.run(command, cwd=folder, check=True, capture_output=True, text=True).stdout.split()
-    assert set(select(folder).sent) == {name for name in listed if name.endswith(".py")}
+    assert set(with_listed(folder, "**/*.py").sent) == {name for name in listed if name.endswith(".py")}
     (folder.parent / ".gitignore").write_text("clinic/\n")
-    assert "a.py" in select(folder).sent, "the project was named, although its repository ignores it"
+    assert "a.py" in with_listed(folder, "*.py").sent, "the project was named, although its repository ignores it"
 
 
 def test_named_files_folders_and_patterns_are_sent(project: Write) -> None:
     folder = project({"data/a.csv": "", "data/b.csv": "", "words/x.bin": "", "b.npy": "", ".gitignore": "words/"})
-    selection = select(folder, ["data/a.csv", "words", "*.npy"])
+    selection = selected(folder, ["data/a.csv", "words", "*.npy"])
     assert {"data/a.csv", "words/x.bin", "b.npy"} <= selection.sent.keys()
     assert selection.left_out == {"data/b.csv": Reason.DATA}
     for pattern, why in (("c.csv", "no such file"), ("../other", "inside of"), (".", "inside of")):
         with pytest.raises(SubmissionError, match=why):
-            select(folder, [pattern])
+            selected(folder, [pattern])
 
 
 def test_keys_and_hidden_files_are_only_sent_by_their_own_paths(project: Write) -> None:
     names = ["words/a.bin", "words/.env", "words/.git/config", "words/site.pem", ".cache/b.bin"]
     folder = project(dict.fromkeys(names, "") | {"words/site.bin": KEY})
     for patterns in (["words"], ["words/*"], ["**/*.bin"]):
-        selection = select(folder, patterns)
+        selection = selected(folder, patterns)
         assert set(selection.sent) == {"learner.py", "words/a.bin"}
         assert selection.left_out == dict.fromkeys(["words/site.bin", "words/site.pem"], Reason.KEY)
-    assert {"words/site.pem", "words/.env"} <= select(folder, ["words/site.pem", "words", "words/.env"]).sent.keys()
+    assert {"words/site.pem", "words/.env"} <= selected(folder, ["words/site.pem", "words", "words/.env"]).sent.keys()
 
 
 def test_the_rest_of_an_ignored_folder_remains_listed(project: Write) -> None:
     folder = project({"words/a/1.txt": "", "words/a/2.txt": "", "words/b/3.txt": "", ".gitignore": "words/"})
-    assert select(folder, ["words/a/1.txt"]).left_out == dict.fromkeys(["words/b/", "words/a/2.txt"], Reason.IGNORED)
+    assert selected(folder, ["words/a/1.txt"]).left_out == dict.fromkeys(["words/b/", "words/a/2.txt"], Reason.IGNORED)
 
 
 def test_a_link_is_only_sent_if_its_target_is(project: Write) -> None:
@@ -126,7 +131,7 @@ def test_a_link_is_only_sent_if_its_target_is(project: Write) -> None:
     folder = project(dict.fromkeys(targets, "") | {".gitignore": "local.yaml"})
     for number, target in enumerate(targets):
         (folder / f"{number}.yaml").symlink_to(target)
-    left_out = select(folder).left_out
+    left_out = selected(folder).left_out
     assert [left_out[f"{number}.yaml"] for number in range(len(targets))] == list(targets.values())
 
 
@@ -135,7 +140,7 @@ def test_links_do_not_lead_out_of_the_project(project: Write) -> None:
     (folder.parent / "private.py").write_text("")
     for name, target in {"outer.py": "../private.py", "inner.py": "learner.py", "loop": ".", "broken.py": "x"}.items():
         (folder / name).symlink_to(target)
-    selection = select(folder)
+    selection = with_listed(folder, "*.py")
     assert "inner.py" in selection.sent
     assert selection.left_out == dict.fromkeys(["outer.py", "loop/", "broken.py"], Reason.LINK)
 
@@ -143,9 +148,9 @@ def test_links_do_not_lead_out_of_the_project(project: Write) -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
 def test_a_model_key_is_never_sent(project: Write, encoding: str) -> None:
     folder = project({"conf/notes.txt": ModelKey.new().text.encode(encoding)})
-    assert select(folder).left_out == select(folder, ["conf"]).left_out == {"conf/notes.txt": Reason.KEY}
+    assert selected(folder).left_out == selected(folder, ["conf"]).left_out == {"conf/notes.txt": Reason.KEY}
     with pytest.raises(SubmissionError, match="it contains a model key"):
-        select(folder, ["conf/notes.txt"])
+        selected(folder, ["conf/notes.txt"])
 
 
 def test_a_module_for_the_controller_that_is_no_text_is_named(project: Write) -> None:

@@ -73,7 +73,8 @@ def test_a_pod_installs_the_versions_of_the_submission_and_keeps_its_own_numpy(p
     index, source, packages = tmp_path / "index", tmp_path / "source", tmp_path / "packages"
     links = [write_wheel(index, "scales", "1.0", "units", "numpy"), write_wheel(index, "units", "2.0")]
     text = "\n".join(["--no-index", *(f"--find-links {each}" for each in links), "scales"])
-    submission = Submission.of(Project.read(project({"requirements.txt": text, "pkg/a.py": "A = 1"})), None)
+    folder = project({"requirements.txt": text, "learner.py": "import pkg.a", "pkg/a.py": "A = 1"})
+    submission = Submission.of(Project.read(folder), None)
     assert submission.source is not None
     source.mkdir()
     (source / workspace.ARCHIVE).write_bytes(base64.b64decode(submission.source["binaryData"][workspace.ARCHIVE]))

@@ -7,6 +7,7 @@ from typing import Self
 from pydantic import BaseModel, ValidationError
 
 from metisfl.host.files import write_text
+from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 
 
@@ -26,6 +27,9 @@ class Origin(BaseModel, frozen=True):
     key_file: Path | None = None
     startup_timeout: float | None = None
 
+    selects_modules: bool = False
+    """False for a run that release 0.11.0 or an earlier one has started. See `offers_all_modules`."""
+
     @classmethod
     def read(cls, folder: RunFolder) -> Self | None:
         """Read a run's origin. Returns None for a run of release 0.4.0 or earlier. Raises RunFolderError."""
@@ -44,6 +48,17 @@ class Origin(BaseModel, frozen=True):
     def save(self, folder: RunFolder) -> None:
         """Store the origin in the folder of a run. Raises OSError."""
         write_text(folder.origin, self.model_dump_json(indent=2))
+
+
+def offers_all_modules(folder: RunFolder) -> bool:
+    """Return whether a folder has a run whose offers have had all Python files.
+
+    Sites have approved these files, and would stop the study if a renewed offer lacked some.
+    """
+    with suppress(RunFolderError):
+        origin = Origin.read(folder)
+        return RunIdentity.of(folder.root) is not None and not (origin and origin.selects_modules)
+    return False
 
 
 def continuing_command(folder: RunFolder, otherwise: str) -> str:
