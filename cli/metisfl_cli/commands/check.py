@@ -10,6 +10,7 @@ from metisfl.host.extras import TABLES
 from metisfl_cli.extras import require
 from metisfl_cli.options import overrides_option
 from metisfl_cli.parameters import parameters_option
+from metisfl_cli.shared_persons import PERSONS_SHARED, refuse_shared_persons
 
 if TYPE_CHECKING:
     from metisfl.spec import Federation
@@ -29,6 +30,11 @@ if TYPE_CHECKING:
     type=click.Path(path_type=Path, file_okay=False, exists=True),
     help="Run no learner, and say which sites would refuse. DIR has their files from `metisfl site describe`.",
 )
+@click.option(
+    "--accept",
+    type=click.Choice([PERSONS_SHARED]),
+    help="With differential privacy for persons: go on although the sites' files seem to have the same persons.",
+)
 @overrides_option
 @parameters_option
 @click.pass_context
@@ -37,6 +43,7 @@ def check(
     target: str,
     learner: str | None,
     sites: Path | None,
+    accept: str | None,
     overrides: tuple[str, ...],
     parameters: dict[str, str],
 ) -> None:
@@ -88,6 +95,8 @@ def check(
     except SpecError as error:
         raise click.UsageError(f"{target}: {error}") from error
     learners = [chosen_learner(federation, learner)] if learner else first_learners(federation)
+    if accept != PERSONS_SHARED:
+        refuse_shared_persons(federation.spec, parameters)
 
     if environment := federation.spec.learner.environment:
         click.echo(f"sites use the environment {environment}, which --sites checks; this check uses this Python")

@@ -28,6 +28,7 @@ from metisfl_cli.projects.template import (
     for_table,
 )
 from metisfl_cli.projects.texts import DEFAULT_ENCODER
+from metisfl_cli.shared_persons import PERSONS_SHARED, refuse_shared_persons
 
 
 @click.command(short_help="Write the files of a new federation.")
@@ -128,11 +129,11 @@ from metisfl_cli.projects.texts import DEFAULT_ENCODER
 )
 @click.option(
     "--accept",
-    type=click.Choice(sorted(faults.NAMES)),
+    type=click.Choice(sorted([*faults.NAMES, PERSONS_SHARED])),
     metavar="FAULT",
     multiple=True,
     help="Go on despite the fault with which this command or a run has stopped. It is written to spec.accept, and the "
-    "result then has a caveat. Can be repeated.",
+    f"result then has a caveat, except for {PERSONS_SHARED}. Can be repeated.",
 )
 @parameters_option
 def new(
@@ -180,8 +181,10 @@ def new(
       metisfl new moved --from my-flower-app --sites 10
     """
     from metisfl.project.form import FORM_FILE, comment_on
+    from metisfl.spec import FederationFile
 
-    accept = sorted(set(accept))
+    accepts_shared_persons = PERSONS_SHARED in accept
+    accept = sorted(set(accept) - {PERSONS_SHARED})
     if app_folder or sites or own_aggregation is not None:
         _move_app(folder, app_folder, sites, own_aggregation, accept)
         return
@@ -194,6 +197,8 @@ def new(
     template = _chosen_template(framework, data, target, task, parameters, pretrained, choices, privacy)
     contents = {file: text.encode() for file, text in template.files(federation_name(folder), accept).items()}
     contents |= template.binary_files
+    if public and not accepts_shared_persons:
+        refuse_shared_persons(FederationFile(contents["federation.yaml"].decode()).federation(()).spec, {})
     try:
         advice = "choose another folder"
         if privacy and privacy.form:
@@ -215,7 +220,8 @@ def new(
     except OSError as error:
         raise click.ClickException(f"cannot write to {folder}: {error.strerror or error}") from error
     click.echo(f"wrote {', '.join(contents)} to {folder}; next:")
-    _print_next_steps(template, framework, folder)
+    check = f"metisfl check . --accept {PERSONS_SHARED}" if accepts_shared_persons else "metisfl check ."
+    _print_next_steps(template, framework, folder, check)
 
 
 def _move_app(
@@ -234,7 +240,7 @@ def _move_app(
     _print_next_steps(Template("flower", "flower", ("flwr",), later_commands=()), "flower", folder)
 
 
-def _print_next_steps(template: Template, framework: str, folder: Path) -> None:
+def _print_next_steps(template: Template, framework: str, folder: Path, check: str = "") -> None:
     if lacking(template.extra, *template.modules):
         click.echo(f"  {how_to_install(template.extra)}")
     if template.is_private and lacking("privacy", "opacus"):
@@ -244,7 +250,7 @@ def _print_next_steps(template: Template, framework: str, folder: Path) -> None:
     if not folder.samefile("."):
         click.echo(f"  cd {shlex.quote(str(folder))}")
     if template.is_private:
-        click.echo("  metisfl check .")  # Only this command reports the values that a private run corrects.
+        click.echo(f"  {check}")  # Only this command reports the values that a private run corrects.
     click.echo("  metisfl run . --output trained")
     for command in template.later_commands:
         click.echo(f"  {command}")

@@ -46,7 +46,7 @@ def private_replacements(epsilon: str, classes: int, rows: int, *, has_persons: 
         rate, beta2 = 0.25, 0.9
     delta = f"0.{1:0{max(5, len(str(rows)))}}"  # It must be less than 1 / rows.
     unit = "all examples of a person" if has_persons else "each example; if a person can have several, use --person"
-    click.echo(f"privacy: ε = {epsilon} and δ = {delta} for {unit}")
+    click.echo(f"privacy: ε = {epsilon} and δ = {delta}, in one site's records, for {unit}")
     return {
         "  initialModel: MODEL\n": f"  initialModel: {{from: File, file: {WEIGHTS_FILE}}}\n" if is_head else "",
         "epsilon: EPSILON": f'epsilon: "{epsilon}"',

@@ -280,6 +280,7 @@ def _privacy_lines(federation: Federation, plan: PrivateTraining) -> Iterator[st
     yield _row(
         "privacy", f"{duration} of {plural(plan.steps, 'step')}, each on {plan.sampling_rate:.1%} of the {unit}s"
     )
+    yield _row("", "ε holds for one site's records; a person at several sites spends it at each")
     if plan.shared is None:
         deviation = plan.noise_multiplier * plan.clip_norm / plan.expected_batch_size
         yield _noise_row(plan.noise_multiplier, deviation, "gradient")

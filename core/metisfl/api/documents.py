@@ -479,6 +479,8 @@ class PrivacyDocument(_Document):
 
     def __str__(self) -> str:
         spent = f"{self.epsilon:.3g} of {self.budget:g} for each {self.unit.lower()}, with δ {self.delta:g}"
+        if self.unit != "Learner":  # A person at several sites spends it at each.
+            spent += ", in one site's records"
         if self.unknown:
             return f"ε at least {spent}; the total is unknown: {self.unknown}"
         return f"ε {spent}"

@@ -103,7 +103,9 @@ class StatisticsDocument(_Document):
         """What protects private statistics, in words. Those in an archive up to release 0.7.0 lack their budget."""
         if self.epsilon is None:
             return "differential privacy"
-        return f"differential privacy (ε {self.epsilon:g} and δ {self.delta:g} for the whole study)"
+        return (
+            f"differential privacy (ε {self.epsilon:g} and δ {self.delta:g} for the whole study, in one site's records)"
+        )
 
     def to_json(self) -> str:
         return self.model_dump_json(by_alias=True, exclude_defaults=True)

@@ -35,9 +35,10 @@ def guarantee_of(spec: FederationSpec) -> PrivacyDocument | None:
         covers.append("metrics")
     else:
         not_covered.append("the exact metrics of held-out examples")
-    protects_rows = privacy.unit is PrivacyUnit.EXAMPLE
     not_covered.append("the sizes of the sites")
-    not_covered.append("a person with several rows" if protects_rows else "a person at several sites")
+    if privacy.unit is PrivacyUnit.EXAMPLE:
+        not_covered.append("a person with several rows")
+    not_covered.append("a person at several sites")
     not_covered.append("other federations")
 
     return PrivacyDocument(

@@ -18,7 +18,7 @@ export class StatisticsSection {
     const { rows, learners, minCount, columns, countError, unit, epsilon, delta } = statistics;
     const counts = countError ? `With noise: each count below is ± ${Math.round(countError)}.` : `Counts below ${minCount} are merged with others.`;
     const notes = [counts, ...excludedTexts(statistics)];
-    if (epsilon) notes.push(`The noise gives differential privacy, with ε ${epsilon} and δ ${delta} for the whole study.`);
+    if (epsilon) notes.push(`The noise gives differential privacy, with ε ${epsilon} and δ ${delta} for the whole study, in one site's records.`);
     if (columns.some(({ quantiles = {} }) => Object.keys(quantiles).length)) {
       notes.push("Medians and quartiles are read from a histogram, so their last digit can differ.");
     }

@@ -155,7 +155,8 @@ function showFigures(state) {
   }
   if (federation.privacy) {
     const { epsilon, budget, delta, unit, unknown, covers = [], notCovered = [] } = federation.privacy;
-    const remark = `of ${budget} per ${unit.toLowerCase()}, δ ${delta}${unknown ? "; the total is unknown" : ""}`;
+    const where = unit === "Learner" ? "" : ", in one site's records";
+    const remark = `of ${budget} per ${unit.toLowerCase()}, δ ${delta}${where}${unknown ? "; the total is unknown" : ""}`;
     figures.push({ label: "privacy spent", value: `ε ${unknown ? "≥ " : ""}${epsilon.toPrecision(3)}`, remark });
     const exposed = federation.privacy.epsilonWithoutMasks;
     const masks = exposed ? ` It rests on the masks, and is ${exposed.toPrecision(3)} without them.` : "";

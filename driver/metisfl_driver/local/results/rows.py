@@ -140,6 +140,6 @@ def _general_notes(runs: Sequence[LabelledRun]) -> Iterator[str]:
     spent = [privacy for record in records if (privacy := record.document.privacy)]
     if spent:
         epsilon, delta = sum(each.epsilon for each in spent), sum(each.delta for each in spent)
-        yield f"On the same data, the ε of the private runs adds up to {epsilon:.3g}, with δ {delta:.3g}."
+        yield f"On the same data of one site, the ε of the private runs adds up to {epsilon:.3g}, with δ {delta:.3g}."
     if spent and len(spent) < len(records):
         yield "The other runs have no differential privacy, so no ε covers this table."
