@@ -112,4 +112,5 @@ def test_a_results_metrics_do_not_give_its_hidden_cells():
     # Exact errors and false alarms would give the missed events.
     assert replaced([[160, 40], [2, 48]]) == replaced([[162, 38], [4, 46]])
     assert "recall" not in replaced([[200, 0], [1, 2]])
+    assert replaced([[200, 0], [3, 0]])["recall"] == 0, "the summary must be able to say that no event is found"
     assert "recall" not in replaced([[50, 20, 0], [15, 60, 3], [0, 2, 30]])

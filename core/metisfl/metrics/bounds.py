@@ -93,7 +93,7 @@ def without_small_cells(metrics: Mapping[str, float], matrix: NDArray[np.int64],
         # No bound may depend on the size of a small class, and a mean over many classes says little about each.
         steps = 10 if has_two_classes or right.rounded is None else 100
         lower = {name: math.floor(metrics[name] * steps) / steps for name in names}
-        upper = {name: min(lower[name] + 1 / steps, 1.0) for name in names}
+        upper = {name: min(lower[name] + 1 / steps, 1.0) if metrics[name] else 0.0 for name in names}
     for name in names:
         is_exact = lower[name] == upper[name]
         shown |= {name: lower[name]} if is_exact else {name + AT_LEAST: lower[name], name + AT_MOST: upper[name]}

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 
 from metisfl.api.changes import TrivialBaseline
 from metisfl.api.statistics import StatisticsDocument
+from metisfl.metrics.bounds import AT_MOST
 from metisfl.spec.table import ColumnSpec
 from metisfl.spec.termination import MetricSource
 from metisfl_driver.local.results.record import RunRecord
@@ -24,7 +25,7 @@ def trivial_baseline(record: RunRecord) -> TrivialBaseline | None:
     """
     baseline = _baseline(record)
     metrics = {metric.name: metric.value for metric in record.result.metrics}
-    if baseline is None or baseline.metric not in metrics or _beats(baseline, metrics, record):
+    if baseline is None or _may_beat(baseline, metrics, record):
         return baseline
     verdict = f"on the held-out examples, the result's {baseline.metric} is no better than the baseline's"
     if any(curve.thresholds and curve.auc >= _USEFUL_AUC for curve in record.result.roc_curves):
@@ -32,8 +33,10 @@ def trivial_baseline(record: RunRecord) -> TrivialBaseline | None:
     return baseline.model_copy(update={"verdict": verdict})
 
 
-def _beats(baseline: TrivialBaseline, metrics: Mapping[str, float], record: RunRecord) -> bool:
-    value = metrics[baseline.metric]
+def _may_beat(baseline: TrivialBaseline, metrics: Mapping[str, float], record: RunRecord) -> bool:
+    value = metrics.get(baseline.metric, metrics.get(baseline.metric + AT_MOST))
+    if value is None:
+        return True
     if baseline.metric == "rmse":
         return value < baseline.value
     if _has_two_hidden_classes(record) and metrics.get("recall") == 0:
