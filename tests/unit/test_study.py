@@ -177,6 +177,18 @@ def test_the_digest_changes_with_the_spec_and_a_listed_file_but_not_with_the_fol
     assert frozen(project, files=["net.yaml"]).digest != before
 
 
+def test_the_digest_changes_with_a_listed_module_that_nothing_imports(project):
+    write(project, {"config.py": "STEP = 1"})
+    before = frozen(project, files=["config.py"]).digest
+    write(project, {"config.py": "STEP = 10"})
+    assert frozen(project, files=["config.py"]).digest != before
+
+
+def test_the_digest_changes_with_any_text_in_embedded_code(project):
+    one, other = ({"learner.py": f"RUN_ID = '{number:032x}'".encode()} for number in (1, 2))
+    assert Study.freeze(spec_of(), [project], one).digest != Study.freeze(spec_of(), [project], other).digest
+
+
 def test_an_overlay_has_the_frozen_files_and_links_and_returns_what_was_created(project):
     write(project, {"data/rows.csv": "1", "../shared/rows.csv": "2"})
     with overlay({"learner.py": b"frozen"}, project, pytest.fail) as folder:

@@ -8,6 +8,7 @@ import re
 import zipfile
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
+from fnmatch import fnmatch
 from functools import cached_property
 from itertools import islice
 from pathlib import Path
@@ -20,6 +21,7 @@ from metisfl.project.records import looks_like_records
 from metisfl.spec import FederationSpec
 from metisfl.text import listed
 from metisfl.user_code.code_digest import INSTALL_FOLDERS, code_of, digest_of, imported_sources, is_built_in
+from metisfl.user_code.given_class import PICKLES
 from metisfl.user_code.kept_code import CodeFiles, unpacked
 
 _MOST_UNLISTED = 100
@@ -75,11 +77,11 @@ class Study:
         imported = imported_sources(modules, read, is_installed=is_installed)
 
         # If all modules are imported by name, the others cannot affect the result, such as one that draws plots.
-        has_settings = any(not name.endswith(".py") for name in files)
-        may_import_any = has_settings or spec.learner.command or possibly_imported(files, imported)
+        has_other_files = spec.learner.files or any(not name.endswith(".py") for name in files)
+        may_import_any = has_other_files or spec.learner.command or possibly_imported(files, imported)
         used = dict(files if may_import_any else imported)
-        for name, content in embedded.items():
-            used[name] = re.sub(rb"[0-9a-f]{32}", b"", content)  # Cloudpickle gives each class a random id.
+        # A notebook's class is pickled differently each time, but the module that loads it has its digest.
+        used = {name: content for name, content in {**used, **embedded}.items() if not fnmatch(name, PICKLES)}
         in_other_folders = "".join(code_of(each, folders[1:]).sha256 for each in entrypoints)
         digest = digest_of(spec.model_dump_json() + in_other_folders, used)
         return cls(spec, folders, project, files, digest, listing, embedded)

@@ -69,7 +69,9 @@ def set_aside(root: Path, name: str) -> None:
 
 def digest_of(study: Study, population: object) -> str:
     """Return a digest of what decides a run's result: the release, the study, and its data files. Raises OSError."""
-    contents = map(_content, [str(population), *flat_fields(study.spec).values()])
+    # The study's own digest lacks the listed files that a run does not keep, such as large ones.
+    listed = [str(path) for path in study.listing.listed if path.is_file()]
+    contents = map(_content, [str(population), *flat_fields(study.spec).values(), *listed])
     return hashlib.sha256(ascii([__version__, study.digest, *contents]).encode()).hexdigest()
 
 
