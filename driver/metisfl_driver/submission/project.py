@@ -12,6 +12,7 @@ from pathlib import Path, PurePosixPath
 from metisfl import workspace
 from metisfl.host.files import TextError, read_text
 from metisfl.project.file_rules import Reason
+from metisfl.project.form import check_form
 from metisfl.project.listing import ALL_MODULES
 from metisfl.project.study import also_listing
 from metisfl.spec import Federation, FederationFile, SpecError
@@ -47,6 +48,7 @@ class Project:
             file = federation_file(path)
             contents = FederationFile.read(file)
             federation = contents.federation(overrides)
+            check_form(file)
             learner_source = federation.spec.learner.source_ref
             controller_source = federation.spec.controller.source_ref
             embedded = contents.source(learner_source.name) if learner_source else {}
