@@ -9,6 +9,7 @@ from metisfl_learner.script.job import ScriptError
 from tests.conformance.rounds import context, received
 from tests.integration.script.crashes import Crash
 from tests.integration.script.started_scripts import task
+from tests.support.faults import accepting
 from tests.support.script_threads import scripts
 
 torch = pytest.importorskip("torch")
@@ -45,9 +46,9 @@ def check_restart_with_head(folder, device):
                 step(optimizer, head(model(X.to(device) + torch.rand(3, device=device))))
                 crash()
 
-        site = context(folder / str(crash.at))
+        site = accepting(context(folder / str(crash.at)), "ParameterNotInState")
         weights = two_rounds(site, main)
-        assert list(site.warnings.messages) == ["TrainedOutsideModel"]
+        assert list(site.warnings.messages) == ["ParameterNotInState"]
         return weights["weight"]
 
     np.testing.assert_array_equal(final(Crash(at=2)), final(Crash()))

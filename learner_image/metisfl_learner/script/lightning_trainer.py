@@ -8,7 +8,7 @@ from typing import Any
 
 from metisfl_learner.adapters.best_values import BestValues
 from metisfl_learner.adapters.torch.batch_sizes import step_sizes
-from metisfl_learner.checks.example_sets.counting import count_examples
+from metisfl_learner.checks.example_sets.counting import count_in_script
 from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of
@@ -67,8 +67,8 @@ class _Rounds:
             _require_supported(trainer)  # The module may have added callbacks.
             loader = _one_loader(trainer.train_dataloader, "training")
             held_out = _validation_loader(trainer)
-            examples = count_examples(loader)
-            test_examples = count_examples(held_out)
+            examples = count_in_script(loader)
+            test_examples = count_in_script(held_out)
 
         step_size, smallest_step_size = step_sizes(
             loader, examples, trainer.num_training_batches, trainer.accumulate_grad_batches

@@ -22,7 +22,7 @@ from metisfl.user_code.entrypoints import LIST_MODULE
 from metisfl.variables import LearnerVariable
 from metisfl.wire.own_state import check_state
 from metisfl.wire.tensor_files import widest_first
-from metisfl_learner.checks.example_sets.counting import count_examples
+from metisfl_learner.checks.example_sets.counting import count_in_script
 from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
 from metisfl_learner.exits import is_about_data
 from metisfl_learner.learner import Evaluation
@@ -412,7 +412,7 @@ def refusals(exchange: Exchange) -> Iterator[None]:
 def _describe_examples(name: str, examples: Any, warnings: dict[str, str]) -> ExampleSet:
     """Describe the data that a script has passed, or only its number of examples, and add to its `warnings`."""
     if isinstance(examples, Sized | Iterable) and not isinstance(examples, str) and getattr(examples, "ndim", 1) > 0:
-        return ExampleSet.of(examples, count_examples(examples, warnings.setdefault))
+        return ExampleSet.of(examples, count_in_script(examples, warnings.setdefault))
     return ExampleSet(_checked_count(name, examples))
 
 

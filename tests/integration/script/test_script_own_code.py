@@ -1,5 +1,6 @@
 """What a learner observes of a script's examples, parameters and optimisers."""
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 import numpy as np
@@ -12,6 +13,7 @@ from metisfl_learner.script.job import ScriptError
 from tests.conformance.rounds import context
 from tests.integration.script.crashes import Crash
 from tests.integration.script.started_scripts import task
+from tests.support.faults import stops
 from tests.support.script_rounds import X, check_restart_with_head, step, torch, two_rounds
 from tests.support.script_threads import scripts
 from tests.support.waiting import eventually
@@ -21,7 +23,22 @@ def test_a_head_outside_the_model_is_named_and_kept(tmp_path):
     check_restart_with_head(tmp_path, "cpu")
 
 
-def test_a_restarted_script_with_another_split_is_named(tmp_path):
+@pytest.mark.parametrize("has_own_optimizer", [False, True])
+def test_a_head_outside_the_model_stops_a_script_unless_it_has_its_own_optimizer(tmp_path, has_own_optimizer):
+    def main():
+        model, head = torch.nn.Linear(3, 4), torch.nn.Linear(4, 2)
+        parts = [model, head] if has_own_optimizer else [torch.nn.Sequential(model, head)]
+        optimizers = [torch.optim.SGD(part.parameters(), 0.1) for part in parts]
+        for _ in script.rounds(model, examples=40, keep=optimizers):
+            for optimizer in optimizers:
+                step(optimizer, head(model(X)))
+
+    with nullcontext() if has_own_optimizer else stops("ParameterNotInState", "outside the model"):
+        two_rounds(site := context(tmp_path), main)
+    assert list(site.warnings.messages) == ["TrainedOutsideModel"] * has_own_optimizer
+
+
+def test_a_restarted_script_with_another_split_is_stopped(tmp_path):
     crash = Crash(at=2)
 
     def main():
@@ -31,8 +48,8 @@ def test_a_restarted_script_with_another_split_is_named(tmp_path):
             model["w"] += 1
             crash()
 
-    two_rounds(site := context(tmp_path), main)
-    assert list(site.warnings.messages) == ["SplitChanged"]
+    with stops("HeldOutExamplesTrained", "divided differently"):
+        two_rounds(context(tmp_path), main)
 
 
 def test_the_learner_knows_which_parameters_the_script_has_read(tmp_path):

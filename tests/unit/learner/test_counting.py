@@ -9,7 +9,7 @@ from torch.utils import data
 from torch.utils.data import DataLoader
 
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.checks.example_sets.counting import count_examples
+from metisfl_learner.checks.example_sets.counting import count_examples, count_in_script
 from metisfl_learner.checks.example_sets.description import ExampleSet
 from metisfl_learner.checks.example_sets.forms import batch_size
 from tests.support.torch_samples import INPUTS, LABELS, network
@@ -214,3 +214,22 @@ def test_a_detectors_batch_has_as_many_examples_as_images():
     assert batch_size((images, boxes)) == batch_size((list(images), boxes)) == 2
     assert batch_size((images, torch.zeros(16, 6))) == 2
     assert batch_size(((INPUTS, INPUTS), (LABELS, LABELS))) == 23
+
+
+@pytest.mark.parametrize(
+    ("items", "examples", "is_assumed"),
+    [
+        (list(DataLoader(ROWS, 9)), 23, False),
+        ([{"inputs": inputs.numpy(), "labels": labels.numpy()} for inputs, labels in DataLoader(ROWS, 9)], 23, False),
+        (list(DataLoader(ROWS, 5, drop_last=True)), 20, True),
+        (list(DataLoader(ROWS, 1)), 23, False),
+        (list(ROWS), 23, False),
+        ([(torch.zeros(3, 8, 8), torch.zeros(8, 8))] * 4, 4, False),  # images with their masks
+        ([(torch.zeros(7), torch.zeros(7))] * 4, 4, False),  # tokens with their tags
+        ([(torch.zeros(steps, 2), torch.zeros(steps)) for steps in (5, 9, 3)], 3, True),
+        ([], 0, False),
+    ],
+)
+def test_a_scripts_list_of_batches_counts_its_examples(items, examples, is_assumed):
+    warnings = {}
+    assert (count_in_script(items, warnings.setdefault), "ExamplesNotCounted" in warnings) == (examples, is_assumed)

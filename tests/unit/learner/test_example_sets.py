@@ -82,10 +82,14 @@ def reasons(compare, *examples):
     return list(site.warnings.messages)
 
 
-@pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
-def test_a_new_split_and_an_overlap_are_noticed_in_each_form_of_data(form):
+@pytest.mark.parametrize("name", FORMS)
+def test_a_new_split_and_an_overlap_are_noticed_in_each_form_of_data(name):
+    form = FORMS[name]
+    # The fingerprints of these forms depend on the split, and so cannot prove that the examples are the same.
+    is_suspicion = name in ("scaled arrays", "sparse", "list", "data set")
+    expected = "SplitChanged" if is_suspicion else "HeldOutExamplesTrained"
     assert reasons(compare_with_earlier, split(0, form), split(0, form)) == []
-    assert reasons(compare_with_earlier, split(1, form), split(0, form)) == ["SplitChanged"]
+    assert reasons(compare_with_earlier, split(1, form), split(0, form)) == [expected]
     assert reasons(compare_train_and_test, split(0, form)) == []
     assert reasons(compare_train_and_test, described(form(ALL), form(ALL))) == ["HeldOutExamplesTrained"]
 
@@ -138,7 +142,7 @@ def test_a_concatenation_is_described_from_a_fixed_number_of_examples(shared):
     before = Counted.reads
     now, earlier = (split(seed, lambda rows: Subset(ConcatDataset(parts), rows)) for seed in (0, 1))
     assert Counted.reads - before <= 4 * 48
-    assert reasons(compare_with_earlier, now, earlier) == ["SplitChanged"]
+    assert reasons(compare_with_earlier, now, earlier) == ["HeldOutExamplesTrained"]
 
 
 def test_a_description_of_release_0_5_is_still_compared(tmp_path):
@@ -150,7 +154,7 @@ def test_a_description_of_release_0_5_is_still_compared(tmp_path):
         return LearnerExamples.load(tmp_path / "examples")
 
     assert reasons(compare_with_earlier, split(0), stored(split(0))) == []
-    assert reasons(compare_with_earlier, split(1), stored(split(0))) == ["SplitChanged"]
+    assert reasons(compare_with_earlier, split(1), stored(split(0))) == ["HeldOutExamplesTrained"]
     # That release identified each part of a long concatenation separately.
     parts = [Augmented(rows) for rows in ALL.reshape(50, 4)]
     halves = (parts[:25], parts[25:])
@@ -248,13 +252,13 @@ def test_learners_may_share_only_held_out_examples(tmp_path, train, test, expect
 
 def test_only_a_training_in_the_same_federation_is_compared(tmp_path):
     def restart(seed, uid="uid"):
-        site = replace(context(), federation_uid=uid)
+        site = accepting(replace(context(), federation_uid=uid), "HeldOutExamplesTrained")
         TrainedExamples(split(seed), site, tmp_path).compare()
         return list(site.warnings.messages)
 
     assert restart(0) == restart(1) == []
     TrainedExamples(split(1), context(), tmp_path).save()
-    assert (restart(1), restart(2), restart(2, "other")) == ([], ["SplitChanged"], [])
+    assert (restart(1), restart(2), restart(2, "other")) == ([], ["SplitChanged", "HeldOutExamplesTrained"], [])
     (file,) = tmp_path.iterdir()
     assert file.stat().st_mode & 0o077 == 0
     file.write_bytes(file.read_bytes()[:200])

@@ -12,7 +12,7 @@ from torch.optim.optimizer import register_optimizer_step_post_hook
 
 from metisfl.faults import Fault
 from metisfl.wire.layout import TensorSpec
-from metisfl_learner.adapters.stepped import trained_by, warn_of_unsent
+from metisfl_learner.adapters.stepped import about_unsent, trained_by, warn_of_unsent
 from metisfl_learner.adapters.torch.generators import DeviceGenerator, accelerators_of
 from metisfl_learner.adapters.torch.names import module_names
 from metisfl_learner.adapters.torch.own_loops import widen_for_own_loops
@@ -228,13 +228,17 @@ class ScriptModule:
                 f"the optimiser does not update parameter '{min(copied)}' but other tensors, such as float32 master "
                 "weights, which would ignore the global model; give it the model's parameters, and use torch.autocast"
             )
-        warn_of_unsent(self.trained_outside(self._steps), self.warnings.setdefault)
+        # What another optimiser trains, such as a discriminator or a personal model, may stay at the site on purpose.
+        of_model = [optimizer for optimizer in self._steps if ids_by_optimizer[optimizer] & model_ids]
+        if unsent := self.trained_outside(of_model):
+            self.warnings[Fault.PARAMETER_NOT_IN_STATE] = about_unsent(unsent)
+        else:
+            warn_of_unsent(self.trained_outside(self._steps), self.warnings.setdefault)
 
         for optimizer in {*self._offsets, *self._steps}:
             self.record_offsets(optimizer)
 
-        # Only optimisers that train a parameter of the model count.
-        step_counts = [count for optimizer, count in self._steps.items() if ids_by_optimizer[optimizer] & model_ids]
+        step_counts = [self._steps[optimizer] for optimizer in of_model]
         return max(step_counts, default=0), self._digest(trained_checksums, parameters)
 
     def _digest(self, trained: Mapping[str, int], parameters: Mapping[str, nn.Parameter]) -> str:

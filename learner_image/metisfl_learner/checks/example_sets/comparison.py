@@ -35,7 +35,8 @@ def compare_train_and_test(examples: LearnerExamples, context: LearnerContext) -
 
 
 def compare_with_earlier(examples: LearnerExamples, earlier: LearnerExamples, context: LearnerContext) -> None:
-    """Warn if a learner may now hold out examples that it trained on before a restart.
+    """Warn if a learner may now hold out examples that it trained on before a restart, and stop if it has divided the
+    same examples anew.
 
     Examples that were only added, removed or scaled anew cause no warning.
     """
@@ -48,6 +49,13 @@ def compare_with_earlier(examples: LearnerExamples, earlier: LearnerExamples, co
             "metrics can be too good; divide the data with a fixed seed, and start a new run",
             private=f"up to {possibly_moved} of {examples.test.count}",
         )
+        if _are_same_examples(examples, earlier):
+            context.stop_unless_accepted(
+                Fault.HELD_OUT_EXAMPLES_TRAINED,
+                "the same examples were divided differently before the last start, so the model was trained on some "
+                "that are now held out; divide the data as before, or start a new run with a fixed seed",
+                private=f"{possibly_moved} of {examples.test.count}",
+            )
 
 
 def compare_with_peer(examples: LearnerExamples, peer: LearnerExamples, name: str, context: LearnerContext) -> None:
@@ -152,6 +160,14 @@ def _is_another_split(examples: LearnerExamples, earlier: LearnerExamples) -> bo
         return True
     # A split by date moves on when examples are added, so all held-out examples can be new.
     return _common_share(examples.train.trends, earlier.train.trends) <= _TOLERATED_SHARE
+
+
+def _are_same_examples(one: LearnerExamples, other: LearnerExamples) -> bool:
+    """Return whether fingerprints show that both have the same examples, however these are divided."""
+    if not all(len(each.fingerprints) == each.count for each in (one.train, one.test, other.train, other.test)):
+        return False
+    of_one, of_other = (np.concatenate([each.train.fingerprints, each.test.fingerprints]) for each in (one, other))
+    return np.array_equal(np.sort(of_one), np.sort(of_other))
 
 
 def _count_only_in(one: ExampleSet, other: ExampleSet) -> int:

@@ -13,7 +13,7 @@ import copy
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from contextlib import suppress
-from itertools import islice, permutations
+from itertools import islice, permutations, takewhile
 from numbers import Integral, Number
 from typing import Any
 
@@ -33,6 +33,7 @@ from metisfl_learner.checks.example_sets.forms import (
 )
 
 _GIVE_NUMBER = "give the site's number of examples as an attribute of the data set or loader: data.site_examples = N"
+_PASS_NUMBER = "if that is wrong, the site's weight is too. Pass a DataLoader, or the number of examples"
 _DRAWS_PER_EXAMPLE = 30
 """After this many uniform draws for each example, it is practically certain that each was drawn twice."""
 _MAX_DRAWS = 3_000_000
@@ -60,6 +61,32 @@ def count_examples(data: Any, warn: Callable[[str, str], object] = lambda *_: No
         return _count_in_stream(data, data, warn)
     columns = columns_of(data)
     return shape_of(columns[0])[0] if columns else 0
+
+
+def count_in_script(data: Any, warn: Callable[[str, str], object] = lambda *_: None) -> int:
+    """Like `count_examples`, for data over which the user's own loop runs, so that a list may have whole batches."""
+    sizes = list(takewhile(bool, map(_rows_of_batch, data))) if type(data) is list else []
+    if not sizes or len(sizes) < len(data) or max(sizes) == 1:
+        return count_examples(data, warn)
+
+    # One example can look like a batch, such as a sequence with a target for each step.
+    *full_sizes, last_size = sizes
+    if len(set(full_sizes)) > 1 or last_size > sizes[0]:
+        warn("ExamplesNotCounted", f"each item of the list counts as one example, but may be a batch; {_PASS_NUMBER}")
+        return len(data)
+    if last_size == sizes[0]:
+        warn("ExamplesNotCounted", f"each item of the list counts as a batch, but may be one example; {_PASS_NUMBER}")
+    return sum(sizes)
+
+
+def _rows_of_batch(item: Any) -> int:
+    """Return the common length of an item's arrays, or 0 if it does not look like a batch of inputs and targets."""
+    columns = columns_of(tuple(item) if isinstance(item, list) else item)
+    dimensions = [getattr(column, "ndim", 0) for column in columns]
+    if len(columns) < 2 or min(dimensions) < 1 or max(dimensions) < 2:
+        return 0
+    lengths = {column.shape[0] for column in columns}
+    return int(lengths.pop()) if len(lengths) == 1 else 0
 
 
 def given_count(data: Any) -> int | None:
