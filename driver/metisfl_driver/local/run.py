@@ -289,7 +289,7 @@ def _ending(document: FederationDocument | None, failure: Failure | None, unsave
     unfinished = partial(Outcome, complete=False, final=False, rounds=0, seconds=seconds)
     if failure is not None and (document is None or failure.of_script or not document.state.final):
         # Resuming the run starts the scripts again, and gives them the published model.
-        reason = SCRIPT_UNFINISHED if document and failure.of_script else "ProcessFailed"
+        reason = SCRIPT_UNFINISHED if document and failure.of_script else failure.fault or "ProcessFailed"
         outcome = unfinished(
             reason=reason, message=failure.message, failed_process=failure.process, fault=failure.fault
         )

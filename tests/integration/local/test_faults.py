@@ -39,6 +39,7 @@ def test_a_stopped_run_continues_with_a_caveat_once_its_fault_is_accepted(start_
     assert "add UnitsDiffer to the list spec.accept" in said
     assert "after fixing this, start a new run; only if you accept the fault instead, continue with" in said
     assert "Traceback" not in said
+    assert "ProcessFailed" not in said
     assert FolderRun(stopped.output).faults() == RunFaults(Fault.UNITS_DIFFER)
 
     resumed = start_real(*options, "--resume", "--set=accept=[UnitsDiffer]")
