@@ -17,7 +17,7 @@ from metisfl_controller.state.code_copies import reduce_for_export
 from metisfl_driver.submission import SubmissionError
 from metisfl_driver.submission.files import select
 from metisfl_driver.submission.objects import zipped
-from tests.unit.test_study import frozen, spec_of, write
+from tests.support.frozen_studies import frozen, spec_of, write
 
 LOGIN = 'os.environ["PGPASSWORD"] = "made-up-word"'
 NOTES = "# Ada Lovelace has withdrawn."

@@ -7,32 +7,16 @@ import pytest
 
 from metisfl.project.overlay import overlay
 from metisfl.project.study import Study, kept_from
-from metisfl.spec import SpecError, parse_federation
+from metisfl.spec import SpecError
 from metisfl_driver.submission.files import select
+from tests.support.frozen_studies import frozen, spec_of, write
 
 ROWS = json.dumps([{"age": 40, "ill": 1}] * 9)
-
-
-def spec_of(**learner):
-    code = {} if "command" in learner else {"entrypoint": "learner:Mine"}
-    head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "study"}}
-    return parse_federation(head | {"spec": {"learner": code | learner, "learnerGroups": [{"name": "site"}]}}).spec
 
 
 @pytest.fixture
 def project(tmp_path):
     return write(tmp_path / "project", {"learner.py": "import network", "network.py": ""})
-
-
-def write(folder, files):
-    for name, text in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
-    return folder
-
-
-def frozen(project, **learner):
-    return Study.freeze(spec_of(**learner), [project])
 
 
 def test_imported_and_listed_files_are_kept_and_sent_and_nothing_else(project):
