@@ -116,6 +116,27 @@ def test_only_the_adapter_is_trained_and_the_loss_is_that_of_transformers(make_c
     assert plain_loss(learner.model, held_out) < 0.9 * before
 
 
+def test_short_conversations_take_one_pass_without_the_logits_of_their_prompts(make_context):
+    def train(**parameters):
+        learner = ChatLearner(make_context(**own | parameters))
+        passes = []
+        learner.model.register_forward_hook(
+            lambda _, __, given, outputs: passes.append((given["input_ids"].shape, outputs.logits.shape)),
+            with_kwargs=True,
+        )
+        trained = learner.train(initial, task(steps=1, batch_size=8, learning_rate=0.01)).weights
+        last_pass = passes[-1]
+        return learner.evaluate(trained).metrics["loss"], last_pass
+
+    own = project()
+    initial = ChatLearner(make_context(**own)).initial_weights()
+    whole, (tokens, logits) = train()
+    in_parts, (tokens_of_part, _) = train(microBatchSize="2")
+    assert (tokens[0], tokens_of_part[0]) == (8, 2)
+    assert logits[1] <= tokens[1] - len("north 0?")
+    assert whole == pytest.approx(in_parts, rel=1e-3)
+
+
 def test_a_base_in_bfloat16_with_checkpointing_trains_the_same_tensors(make_context, monkeypatch):
     parameters = project()
     plain = ChatLearner(make_context(**parameters))

@@ -26,6 +26,8 @@ _BATCH_SIZE = 8
 _ROUNDS_IN_EPOCH = 4
 """More rounds would keep the sites closer together, but each one evaluates all held-out conversations."""
 _LEAST_STEPS = 4
+_POOLED_RATE = 0.0003
+_MOST_RATE = 0.0006
 
 
 def with_language_model(files: Sequence[Path], source: str, person: str | None, learners: int) -> dict[str, str]:
@@ -61,7 +63,14 @@ def with_language_model(files: Sequence[Path], source: str, person: str | None, 
         "MAX_LENGTH": str(max_length),
         "STEPS": str(max(_LEAST_STEPS, steps)),
         "BATCH_SIZE": str(_BATCH_SIZE),
+        "LEARNING_RATE": f"{_learning_rate(len(files) * learners):.2g}",
     }
+
+
+def _learning_rate(learners: int) -> float:
+    """Return AdamW's rate. The mean of the learners' steps is like one step with all their batches, and Adam's rate
+    should grow with the square root of the batch size. It has a limit, because each learner also steps alone."""
+    return min(_MOST_RATE, _POOLED_RATE * math.sqrt(learners))
 
 
 def _count(file: Path, encoder: ChatEncoder, person: str | None, learners: int) -> tuple[int, int]:

@@ -49,6 +49,11 @@ class Examples:
         """The fingerprints of the examples. Their tokens would not do, because some templates insert today's date."""
         return np.array(self._digests, np.uint64)
 
+    @property
+    def longest(self) -> int:
+        """The most tokens of an example, or 0 if there is none."""
+        return int(np.diff(self._bounds).max(initial=0))
+
     def __len__(self) -> int:
         return len(self._digests)
 

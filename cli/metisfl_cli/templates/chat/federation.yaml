@@ -14,12 +14,12 @@ spec:
       rank: "16"  # A higher rank can learn more, and makes the adapter larger.
       alpha: "32"  # The adapter's output is multiplied by alpha / rank.
       maxLength: "MAX_LENGTH"  # Later tokens of a conversation are cut.
-      microBatchSize: "2"  # The examples in memory at once. It does not change the result.
+      # microBatchSize: "1"  # The examples in memory at once, if memory runs out. It does not change the result.
   training:
     seed: 0  # The same seed repeats a run on this machine.
     steps: STEPS
     batchSize: BATCH_SIZE
-    learningRate: "0.0003"
+    learningRate: "LEARNING_RATE"
   # Later rounds can overfit, so the result is the version with the lowest held-out loss.
   evaluation:
     best: {metric: loss, goal: Minimise}

@@ -8,6 +8,7 @@ from typing import Any, Literal
 import peft
 import torch
 
+from metisfl.user_code.signatures import signature_of
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.model_files import check_input_names
 from metisfl_learner.adapters.torch.names import adapter_settings
@@ -19,13 +20,16 @@ from metisfl_learner.adapters.transformers.generation import Generator
 from metisfl_learner.adapters.transformers.learner import TransformersLearner
 from metisfl_learner.context.devices import automatic_device
 from metisfl_learner.conversations.split import split_conversations
-from metisfl_learner.conversations.tokens import ChatEncoder
+from metisfl_learner.conversations.tokens import IGNORED, ChatEncoder
 from metisfl_learner.learner import LearnerContext, ParameterError
 from metisfl_learner.members import declare
 from metisfl_learner.prediction import Predictor, TrainedModel
 
 _BASE_MODEL = "base model"
 """The kind of input names that has the checksum of the base."""
+
+_TOKENS_AT_ONCE = 2048
+"""The most tokens in one forward pass by default. Short conversations are much faster in one pass than in several."""
 
 
 class ChatLearner(TransformersLearner):
@@ -50,7 +54,13 @@ class ChatLearner(TransformersLearner):
         # Private training records the activations of a single forward pass.
         if context.device != "cpu" and not context.private_training:
             recompute_activations(model)
-        options = {"max_grad_norm": 1.0, "micro_batch_size": _positive(parameters, "microBatchSize"), **options}
+        # Private training needs shapes that do not depend on the labels, and PEFT lengthens those of learned prompts.
+        can_skip = "logits_to_keep" in signature_of(model.get_base_model().forward).parameters
+        self._skips_prompts = can_skip and not (context.private_training or model.active_peft_config.is_prompt_learning)
+        micro_batch_size = max(1, _TOKENS_AT_ONCE // max(train.longest, test.longest))
+        if "microBatchSize" in parameters:
+            micro_batch_size = _positive(parameters, "microBatchSize")
+        options = {"max_grad_norm": 1.0, "micro_batch_size": micro_batch_size, **options}
         data: dict[str, Any] = {"train": train, "test": test}
         super().__init__(context, model, data, tokenizer=encoder.tokenizer, **options)
         declare(self, "input_names", {_BASE_MODEL: [base.checksum]})
@@ -96,7 +106,13 @@ class ChatLearner(TransformersLearner):
         return replace(roles, sent=sent, frozen=(), ties=ties, not_trainable=())
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
-        return super().outputs_and_targets({**batch, "use_cache": False})  # Only generation needs the cache.
+        arguments = {**batch, "use_cache": False}  # Only generation needs the cache.
+        if self._skips_prompts:
+            # Logits take much time and memory, and no loss needs those of the prompts.
+            first_answer = int((batch["labels"] != IGNORED).any(dim=0).int().argmax())
+            labels = batch["labels"][:, max(0, first_answer - 1) :]
+            arguments |= {"labels": labels, "logits_to_keep": labels.shape[1]}
+        return self.model(**arguments), arguments["labels"]
 
 
 def recompute_activations(model: Any) -> None:
