@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
+import click
 import numpy as np
 from numpy.typing import NDArray
 
@@ -15,7 +16,7 @@ from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.target_checks import column_option, stop_for
 from metisfl_reader.cells import as_text
 from metisfl_reader.draft import RARE, Note
-from metisfl_reader.options import FileOptions, respelling
+from metisfl_reader.options import PREFIX, FileOptions, column_key, respelling
 from metisfl_reader.reading import TableRows
 
 type Json = dict[str, Any]
@@ -28,29 +29,46 @@ _MOST_ROWS = 20_000
 def check_codings(
     table: Json,
     files: Mapping[Path, TableRows],
-    options: Mapping[Path, FileOptions],
+    parameters: Mapping[Path, Mapping[str, str]],
     accept: Collection[str],
     notes: Notes,
 ) -> None:
-    """Stop if the target has a code for missing values, or two codings of its classes. An input gets a note."""
+    """Stop if the target has a code for missing values, or two codings of its classes. An input gets a note.
+
+    `parameters` are those that the user has given for each file. An empty list of markers says that there is no code.
+    """
+    options = {file: FileOptions().overridden_by(own) for file, own in parameters.items()}
     for column in table["columns"]:
         name = column["name"]
         if name == table["target"]:
             if numbers := _numbers_of(column, files):
-                _check_target(name, numbers, options, accept)
+                if Fault.TARGET_VALUES_DIFFER not in accept:
+                    _refuse_other_coding(name, numbers)
+                if all(own.get(f"{PREFIX}missing.{column_key(name)}") != "" for own in parameters.values()):
+                    _refuse_codes(name, numbers, options)
         elif column["type"] == "Number":
             steps = {file: 1 + len(rows.numbers) * len(files) // _MOST_ROWS for file, rows in files.items()}
             _note_input(name, {file: files[file].columns[name][:: steps[file]] for file in files}, options, notes)
 
 
-def _check_target(name: str, numbers: Numbers, options: Mapping[Path, FileOptions], accept: Collection[str]) -> None:
-    if Fault.TARGET_VALUES_DIFFER not in accept and (found := _other_coding(name, numbers)):
+def _refuse_other_coding(name: str, numbers: Numbers) -> None:
+    if found := _other_coding(name, numbers):
         observation, mappings = found
         problem = (
             f"the target '{name}' {observation}, so the model would learn more than two classes. Check which numbers "
             f"mean the same, and map them, as in {mappings}"
         )
         raise stop_for(Fault.TARGET_VALUES_DIFFER, problem)
+
+
+def _refuse_codes(name: str, numbers: Numbers, options: Mapping[Path, FileOptions]) -> None:
+    if codes := _codes_as_written(name, numbers, options):
+        raise click.ClickException(
+            f"in the target '{name}', {_describe(codes)}. A model would learn a code for missing values as a real "
+            "value. Run the command again with one of these:\n"
+            f"  {_missing_option(name, codes, options)}, if it means a missing value\n"
+            f"  {column_option('missing', name, '')}, if all numbers are real"
+        )
 
 
 def _note_input(name: str, numbers: Numbers, options: Mapping[Path, FileOptions], notes: Notes) -> None:
@@ -76,10 +94,11 @@ def _numbers_of(column: Json, files: Mapping[Path, TableRows]) -> Numbers | None
 
 def _codes_as_written(name: str, numbers: Numbers, options: Mapping[Path, FileOptions]) -> MissingCodes | None:
     """Look for codes among the numbers before any conversion of their unit, because markers apply to those."""
+    key = column_key(name)
     written = []
     for file, values in numbers.items():
-        own = options[file].of(name)
-        written.append(((values - own.offset) / own.factor).round(9) if own.converts else values)
+        own = options[file].columns.get(key)
+        written.append(((values - own.offset) / own.factor).round(9) if own and own.converts else values)
     return missing_codes(np.concatenate(written))
 
 
@@ -95,6 +114,8 @@ def _missing_option(name: str, found: MissingCodes, options: Mapping[Path, FileO
 
 def _other_coding(name: str, numbers: Numbers) -> tuple[str, str] | None:
     """If some files write two values with other numbers, return words on that, and the options that map them."""
+    if len(numbers) < 2:
+        return None
     distinct = {}
     for file, values in numbers.items():
         distinct[file] = set(np.unique(values[~np.isnan(values)])[:3].tolist())

@@ -37,6 +37,8 @@ def missing_codes(values: NDArray[np.float64]) -> MissingCodes | None:
     """Return the repeated numbers that lie far from all others, such as -99 or 999. Zero never counts."""
     distinct, counts = np.unique(values[~np.isnan(values)], return_counts=True)
     ends = sorted({*range(len(distinct))[:_MOST_CODES], *range(len(distinct))[-_MOST_CODES:]})
+    if counts[ends].max(initial=0) < _LEAST_REPEATS:  # This decides most columns of a wide table.
+        return None
     usual = [index for index in ends if _USUAL_CODE.fullmatch(f"{distinct[index]:.15g}")]
     suspects = [(usual, _USUAL_GAP)]
     if len(distinct) > _AMOUNTS:

@@ -9,7 +9,7 @@ from metisfl.text import listed
 from metisfl_reader.options import PREFIX
 
 
-def split_parameters(
+def separate_file_parameters(
     parameters: Mapping[str, str], files: Collection[Path]
 ) -> tuple[dict[str, str], dict[Path, dict[str, str]]]:
     """Return the parameters for all files, and each file's own. Raises click.UsageError for an unknown file."""

@@ -32,7 +32,8 @@ class PooledRows:
 
     def positions_in(self, file: int) -> NDArray[np.intp]:
         """Return which of a file's rows are among these."""
-        return self._sample[self.files == file] - sum(len(rows.numbers) for rows in self._files[:file])
+        first = sum(len(rows.numbers) for rows in self._files[:file])
+        return np.asarray(self._sample[self.files == file] - first, np.intp)
 
     def sampled(self, of_files: Sequence[Any]) -> NDArray[Any]:
         """Return the values of these rows, given an array for each file with a value for each of its rows."""

@@ -28,7 +28,7 @@ _MOST_FITS = 3
 _MOST_INPUTS = 12
 _ROWS = 2400
 _ROWS_PER_GROUP = 20
-_TESTED_ROWS = 600
+_TESTED_ROWS = 500
 _BINS = 10
 _LEAST_WEIGHT = 0.01
 """An input that says nothing about the target by itself can still tell groups apart."""
@@ -36,7 +36,7 @@ _LEAST_WEIGHT = 0.01
 
 class RecognisedGroups(NamedTuple):
     name: str
-    count: int
+    groups: int
     factor: float
     """How many times larger the error is for new groups: the root of the squared error, or the share of wrong
     classes. It can be infinite."""
@@ -45,8 +45,9 @@ class RecognisedGroups(NamedTuple):
 def find_recognised_groups(
     candidates: Mapping[str, NDArray[Any]], inputs: Mapping[str, NDArray[Any]], target: NDArray[Any]
 ) -> RecognisedGroups | None:
-    """Return the candidate whose groups change the error most when they are held out; None if none changes it greatly.
+    """Return the candidate whose groups change the error greatly when they are held out; None if none does.
 
+    Of several, it is the one with the most groups, because the regions of countries change the error too.
     All arrays have a value for each row. Numbers are floats, and categories are integers.
     """
     target = ranks_of(target) if target.dtype.kind == "f" else target
@@ -60,7 +61,7 @@ def find_recognised_groups(
     for name in sorted(explained, key=lambda name: -explained[name])[:_MOST_FITS]:
         if explained[name] >= _GREAT_SHARE and (factor := _growth_of_error(groups[name], inputs, target)):
             found.append(RecognisedGroups(name, int(groups[name].max()) + 1, factor))
-    return max(found, key=lambda each: (each.factor, each.count), default=None)
+    return max(found, key=lambda each: each.groups, default=None)
 
 
 def _groups_of(values: NDArray[Any]) -> Codes | None:
@@ -115,7 +116,7 @@ def _rows_of_some_groups(groups: Codes) -> Codes:
     places = chance.permutation(groups.max() + 1)[groups[shuffled]]
     order = np.argsort(places, kind="stable")
     number_in_group = np.arange(len(order)) - np.searchsorted(places[order], places[order])
-    most = max(_ROWS_PER_GROUP, _ROWS // (groups.max() + 1))
+    most = max(_ROWS_PER_GROUP, _ROWS // (int(groups.max()) + 1))
     return shuffled[order[number_in_group < most][:_ROWS]]
 
 
@@ -125,20 +126,24 @@ def _distances(columns: list[NDArray[Any]], target: NDArray[Any], tested: int) -
     bins = [np.floor(_BINS * values) if values.dtype.kind == "f" else values for values in shares]
     weights = np.array([_explained_share(np.unique(each, return_inverse=True)[1], target) for each in bins])
     distances = np.zeros((tested, len(target)), np.float32)
+    step = np.empty_like(distances)
     for index in np.argsort(-weights)[:_MOST_INPUTS]:
         values, weight = shares[index], np.float32(max(weights[index], _LEAST_WEIGHT))
         if values.dtype.kind == "f":
             # Two random shares are a third apart, and two random categories at most 1.
             scaled = 3 * weight * values.astype(np.float32)
-            distances += np.abs(scaled[:tested, None] - scaled)
+            np.abs(np.subtract(scaled[:tested, None], scaled, out=step), out=step)
         else:
-            distances += weight * (values[:tested, None] != values)
+            codes = values.astype(np.int32)
+            np.multiply(codes[:tested, None] != codes, weight, out=step)
+        distances += step
     return distances
 
 
 def _as_shares(values: Floats) -> Floats:
     """Return each number's place among the others, from 0 to 1. A missing number lies in the middle."""
-    return np.nan_to_num(ranks_of(values) / max(1, np.count_nonzero(~np.isnan(values))), nan=0.5)
+    present = int(np.count_nonzero(~np.isnan(values)))
+    return np.nan_to_num(ranks_of(values) / max(1, present), nan=0.5)
 
 
 def _explained_share(groups: Codes, target: NDArray[Any]) -> float:

@@ -136,7 +136,7 @@ def draft_for_sites(
             table = with_spread_time(table, spread, choices.time)
         _discard_refuted_notes(table, rows_of_files, notes)
         without_target = describe_missing_targets(table, drafts, rows_of_files, options)
-        check_codings(table, rows_of_files, options, choices.accept, notes)
+        check_codings(table, rows_of_files, given, choices.accept, notes)
         table = _with_rare_class_last(_without_constant_inputs(table, rows, notes), rows)
 
         described = [*choices.categories, *choices.excluded, *_time_columns(table)]

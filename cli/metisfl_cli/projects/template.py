@@ -190,11 +190,11 @@ def for_table(
     """
     require("tables", *TABLES)
     from metisfl.spec.table import ColumnType
-    from metisfl_cli.projects.file_parameters import split_parameters
+    from metisfl_cli.projects.file_parameters import separate_file_parameters
     from metisfl_cli.projects.private_tables import declare_for_sites
     from metisfl_cli.projects.site_tables import draft_for_sites
 
-    parameters, file_parameters = split_parameters(parameters, files)
+    parameters, file_parameters = separate_file_parameters(parameters, files)
     choices = choices._replace(file_parameters=file_parameters)
     target_type = ColumnType(TASKS[task]) if task else None
     learners = _DIVIDING_LEARNERS if len(files) == 1 else 1
@@ -219,6 +219,8 @@ def for_table(
 
     rows_per_learner = sum(rows) // (len(files) * division.learners)
     commands = ("metisfl predict trained TABLE -o predictions.csv", "metisfl evaluate trained TABLE", _EXPORT_RESULT)
+    # An empty list of markers only answers a question of this command, and a site's policy would refuse it.
+    parameters = {key: value for key, value in parameters.items() if value or not key.startswith("table.missing.")}
     own_parameters = {file: file_parameters[file] | own_parameters.get(file, {}) for file in files}
     with_data = {
         "held_out=0.2": f"held_out={division.held_out}",

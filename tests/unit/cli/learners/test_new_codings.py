@@ -83,6 +83,24 @@ def test_other_numbers_are_no_codes(values):
     assert missing_codes(np.array(values, float)) is None
 
 
+@pytest.mark.parametrize("target", [PRESSURE, ILL], ids=["amounts", "classes"])
+def test_a_code_in_the_target_is_refused_until_it_is_named(target):
+    frames = [table(target), table(np.where(ROW % 25, target, -99))]
+    said, _ = new(frames, exit_code=1)
+    assert "in the target 'y', 16 rows have -99" in said
+    said, _ = new(frames, advised(said)[0])
+    assert "16 of 800 are left out; 'y' is '-99' in 16" in said
+    assert [float(value) for value in read_by_sites("y")[1]] == list(target[ROW % 25 > 0])
+
+
+def test_a_far_value_that_is_real_stays_without_a_trace_in_the_project():
+    target = np.where(ROW % 25, PRESSURE, 999)
+    said, _ = new([table(target)] * 2, exit_code=1)
+    _, spec = new([table(target)] * 2, advised(said)[1])
+    assert (spec.accept, read_by_sites("y")[0]) == (None, list(target))
+    assert "table.missing" not in Path("project/federation.yaml").read_text()
+
+
 def test_a_code_in_an_input_gets_a_note_that_names_it_as_it_is_written():
     frames = [table(ILL, pressure=np.where(ROW % 25, PRESSURE, 999))]
     said, _ = new(frames, "-p", "table.factor.pressure=0.133")
