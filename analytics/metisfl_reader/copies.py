@@ -17,7 +17,8 @@ def expected_twins(columns: Iterable[NDArray[Any]], rows: int) -> NDArray[np.flo
     """
     twins = np.full(rows, float(rows))
     for values in columns:
-        twins *= _frequencies(values) / rows
+        # A text consists of several words, so it counts as two columns. One alone would never make a row distinctive.
+        twins *= (_frequencies(values) / rows) ** (2 if values.dtype.hasobject else 1)
         if (twins < FEW_TWINS).all():
             break
     return twins

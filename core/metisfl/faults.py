@@ -38,12 +38,13 @@ class Fault(StrEnum):
     """A site would not use a part of its data: rows between stray quotation marks, a second sheet with nearly the same
     columns, or more than 5 % of its images, which cannot be read."""
     ROWS_REPEATED = "RowsRepeated"
-    """Several learners read the same file for spec.analyses, so its rows would count several times."""
+    """Several learners read the same file for spec.analyses, or those of a local run have the same rows for analyses or
+    for statistics alone. These rows would count several times."""
     ESTIMATES_MISSING = "EstimatesMissing"
     """An analysis has no estimates, for example because they are withheld. The other results are complete."""
     HELD_OUT_EXAMPLES_TRAINED = "HeldOutExamplesTrained"
     """A learner's held-out examples are also its training examples, or those of another learner of a local run, so the
-    metrics are too good."""
+    metrics are too good. Or the initial model, or that of `metisfl evaluate`, was trained on rows that now score it."""
     EXAMPLES_SHARED = "ExamplesShared"
     """Several learners of a local run train on the same examples, which therefore count several times."""
     CLASSES_DIFFER = "ClassesDiffer"

@@ -317,6 +317,10 @@ class LearnerVariable(Variable):
         "METISFL_FINGERPRINTS_DIR",
         "directory in which the learners of a run on one machine compare their examples. `metisfl run` sets this",
     )
+    ROW_HASHES_DIR = (
+        "METISFL_ROW_HASHES_DIR",
+        "directory in which a run on one machine keeps keyed hashes of its training rows. `metisfl run` sets this",
+    )
     FIRST_GPU = (
         "METISFL_FIRST_GPU",
         "`true`: the learner's default device is the first visible GPU, whatever its partition. `metisfl run` sets "

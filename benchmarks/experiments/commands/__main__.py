@@ -83,7 +83,7 @@ class Case:
             "check": [federation],
             "run": [federation, rounds, "--output=trained"],
             "predict": ["trained", self._pooled, "--output=predictions.csv"],
-            "evaluate": ["trained", self._pooled],
+            "evaluate": ["trained", self._pooled, "--accept=HeldOutExamplesTrained"],
             "sweep": [federation, rounds, "--output=swept", f"--vary=training.learningRate={','.join(_RATES)}"],
         }
         if output := {"new": "project", "run": "trained", "sweep": "swept"}.get(command):

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from metisfl.display.status_line import status_line
+from metisfl.faults import Fault
 from metisfl_cli.extras import require
 from metisfl_cli.options import accept_diverged_option, model_option
 from metisfl_cli.parameters import parameters_option
@@ -24,7 +25,6 @@ def _model_options[F: Callable[..., Any]](command: F) -> F:
         click.argument("data", type=click.Path(path_type=Path)),
         parameters_option,
         model_option,
-        accept_diverged_option,
         click.option(
             "--threshold",
             metavar="P",
@@ -62,6 +62,7 @@ def _model_options[F: Callable[..., Any]](command: F) -> F:
     help="CSV file to write. It only replaces earlier predictions.  [default: print a line for each example]",
 )
 @_model_options
+@accept_diverged_option
 def predict(run: Path, data: Path, output: Path | None, threshold: float | None, **options: Any) -> None:
     """Predict for the table, the images or the prompts in DATA with the result of RUN.
 
@@ -97,6 +98,12 @@ def predict(run: Path, data: Path, output: Path | None, threshold: float | None,
 @click.option("--by", metavar="COLUMN", multiple=True, help="Also score each value of this column. Can be repeated.")
 @click.option("--importance", is_flag=True, help="Rank the inputs by how much worse the model is if one is shuffled.")
 @_model_options
+@click.option(
+    "--accept",
+    type=click.Choice([Fault.MODEL_DIVERGED.value, Fault.HELD_OUT_EXAMPLES_TRAINED.value]),
+    multiple=True,
+    help="Score a model that has diverged, or on rows that have trained it. Can be repeated.",
+)
 def evaluate(
     run: Path, data: Path, as_json: bool, by: tuple[str, ...], importance: bool, threshold: float | None, **options: Any
 ) -> None:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, get_args
 
 from metisfl.differential_privacy.accountant import Divergences
+from metisfl.host.user_state import state_folder
 from metisfl.sites import budget_file, ledger
 from metisfl.sites.budget_file import Account, BudgetFile, RecordError, largest, read_checked, write_checked
 from metisfl.sites.totalled_models import add_models, read_models
@@ -71,11 +72,8 @@ def records_folder(environment: Mapping[str, str], state_dir: Path | None) -> Pa
         return Path(folder).absolute()
     if state_dir is not None and environment.get(LearnerVariable.POD_NAME):
         return state_dir / "budgets"  # A pod's home directory does not outlast it.
-    state_home = Path(environment.get("XDG_STATE_HOME", ""))
-    if state_home.is_absolute():
-        return state_home / "metisfl" / "budgets"
-    home = environment.get("HOME")
-    return Path(home).absolute() / ".local" / "state" / "metisfl" / "budgets" if home else None
+    state = state_folder(environment)
+    return state / "budgets" if state else None
 
 
 @dataclass(frozen=True)

@@ -66,12 +66,12 @@ class Snapshot:
     @classmethod
     def of(cls, rows: UsedRows, key: bytes) -> tuple[Snapshot, NDArray[np.intp]]:
         """Return the snapshot of a file's rows, and the row of the file for each id. `key` has 32 bytes."""
-        ids = _keyed_ids(rows.digests, key)
+        ids = keyed_ids(rows.digests, key)
         order = np.argsort(ids, kind="stable")
         ids = ids[order]
         # Identical rows get consecutive ids: each adds the number of its copies that come before it.
         earlier_copies = np.arange(len(ids)) - np.searchsorted(ids, ids)
-        persons = None if rows.persons is None else _keyed_ids(rows.persons[order], key)
+        persons = None if rows.persons is None else keyed_ids(rows.persons[order], key)
         return cls(ids + earlier_copies.astype(np.uint64), persons), order
 
     @classmethod
@@ -195,7 +195,7 @@ def _count_distinct(owners: Ids, enough: int) -> int:
     return count_in_sample if count_in_sample >= enough else len(np.unique(owners))
 
 
-def _keyed_ids(digests: Ids, key: bytes) -> Ids:
+def keyed_ids(digests: Ids, key: bytes) -> Ids:
     """Turn digests into ids with AES as a pseudorandom function, so that ids mean nothing outside of one record."""
     # An AES block has two 64-bit words. The digest goes into the first, and the first word of the result is the id.
     blocks = np.zeros((len(digests), 2), "<u8")

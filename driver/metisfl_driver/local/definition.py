@@ -10,6 +10,7 @@ from metisfl.federation.default_masks import default_contributors, for_existing_
 from metisfl.host.disks import disk_errors
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
+from metisfl.host.row_hashes import prepare_folder
 from metisfl.launcher.parent import temporary_folder
 from metisfl.project import RUNS_FOLDER
 from metisfl.project.form import check_form
@@ -199,6 +200,10 @@ class Definition:
             if not self.is_stored:
                 origin.save(folder)
             learner_settings: dict[str, str] = {LearnerVariable.FINGERPRINTS_DIR: str(fingerprints)}
+            if federation.spec.table is not None:
+                initial_model = federation.spec.initial_model.file
+                prepare_folder(folder.row_hashes, Path(initial_model) if initial_model else None)
+                learner_settings[LearnerVariable.ROW_HASHES_DIR] = str(folder.row_hashes.absolute())
             if self.federation.is_mock:
                 from metisfl_driver.local.inputs import mock
 

@@ -18,6 +18,7 @@ from metisfl_driver.prediction.given_data import GivenData, GivenPath
 from metisfl_driver.prediction.models import Batch, Description, Scoring
 from metisfl_driver.prediction.output import collect, with_labels, write_csv, write_lines
 from metisfl_driver.prediction.scores import Scores, score_classes, score_conversations, score_numbers
+from metisfl_driver.prediction.trained_rows import TrainedRowCheck
 from metisfl_driver.prediction.validating import Answered, answered, validation_of_file
 from metisfl_learner.prediction import Score
 
@@ -57,6 +58,7 @@ class Answers:
     model: Description
     batches: Batches
     notify: Notify
+    trained_rows: TrainedRowCheck | None = None
     progress: Notify = lambda text: None
     """Gets a text with the number of examples so far."""
 
@@ -86,7 +88,9 @@ class Answers:
             with closing(self._batches(data, threshold, labelled=True)) as batches:
                 scored = [Score(*row) for batch in batches for row in batch.outputs.tolist()]
             return replace(score_conversations(scored, self.notify), held_out=held_out)
-        answers = self._answered(data, threshold, Scoring(by))
+        answers = self._answered(data, threshold, Scoring(by, with_digests=self.trained_rows is not None))
+        if self.trained_rows is not None and answers.digests:
+            self.trained_rows.check(answers.digests, _name_of(data), self.notify)
         scores = score_classes(answers, classes) if classes else score_numbers(answers)
         scores = replace(scores, validation=validation_of_file(answers, self.model))
         if importance:
@@ -135,10 +139,13 @@ class Answers:
             self.progress(f"predicted {count:,} {self.model.noun}s")
             yield replace(batch, threshold=threshold)
         if not count:
-            name = data if isinstance(data, GivenPath) else "the data"
             raise PredictionError(
-                f"{name} has no {self.model.noun}{' with a true answer to score' if labelled else ''}"
+                f"{_name_of(data)} has no {self.model.noun}{' with a true answer to score' if labelled else ''}"
             )
+
+
+def _name_of(data: GivenData) -> str:
+    return str(data) if isinstance(data, GivenPath) else "the data"
 
 
 def _none_if_missing(value: Any) -> Any:

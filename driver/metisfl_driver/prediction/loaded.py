@@ -23,6 +23,7 @@ from metisfl_driver.prediction.given_data import GivenData, given_conversations,
 from metisfl_driver.prediction.models import Description, ModelRequest, opened_request, prediction_headings
 from metisfl_driver.prediction.process import Launch, Listener, ModelProcess, SharedProcess, load_here
 from metisfl_driver.prediction.scores import Scores
+from metisfl_driver.prediction.trained_rows import TrainedRowCheck
 
 
 def load(
@@ -82,6 +83,7 @@ class LoadedModel:
         self._launch = Launch.of(result)
         self._load = load_here(request, self._launch)
         self._weights = _private_copy(result.model) if result.model else None
+        self._trained_rows = TrainedRowCheck.of(request)
         self._process = SharedProcess()
         self._is_closed = False
 
@@ -169,7 +171,7 @@ class LoadedModel:
         listener = _listener(notes)
         with self._process.reserved(launch) as process:
             description = process.description or self._load_again(process, notes)
-            yield Answers(description, partial(process.batches, listener=listener), notes.append)
+            yield Answers(description, partial(process.batches, listener=listener), notes.append, self._trained_rows)
 
     def _load_again(self, process: ModelProcess, notes: list[str]) -> Description:
         """Load the model in a new process, and add the notes that the first one did not have."""

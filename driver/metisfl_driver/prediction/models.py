@@ -64,6 +64,9 @@ class ModelRequest:
     is_current: bool = False
     """Whether today's code is used even if the run has a copy."""
 
+    accept: Collection[str] = ()
+    """The faults that the user has accepted."""
+
     @property
     def coverage_note(self) -> str | None:
         """The note for whoever sees the run's metrics, if these lack some held-out examples."""
@@ -88,7 +91,7 @@ def opened_request(
     project_path = Path(project) if project else None
     key_file = Path(key) if key else None
     with open_result(Path(run), project_path, key_file, WantedModel("result", model), progress, accept) as result:
-        yield ModelRequest(result, dict(parameters or {}), analysis, is_current)
+        yield ModelRequest(result, dict(parameters or {}), analysis, is_current, tuple(accept))
 
 
 @dataclass(frozen=True)
@@ -122,6 +125,10 @@ PERSON = "\nperson"
 """The key of each example's person among the identifiers of a labelled batch. No heading looks like it."""
 
 
+DIGEST = "\ndigest"
+"""The key of the digest of each row's inputs and target, if `Scoring.with_digests` asks for it."""
+
+
 def subgroup_key(column: str) -> str:
     return f"\nby {column}"
 
@@ -135,6 +142,8 @@ class Scoring:
 
     shuffled: str = ""
     """The input whose values are shuffled among the rows."""
+
+    with_digests: bool = False
 
 
 @dataclass(frozen=True)
@@ -218,6 +227,7 @@ class TableModel:
 
     def batches(self, data: GivenData, *, labelled: bool, scoring: Scoring | None = None) -> Iterator[Batch]:
         from metisfl_learner.tables.new_rows import identifying_columns
+        from metisfl_reader.digests import value_digests
 
         if isinstance(data, list):
             raise PredictionError("this model reads one table at a time")
@@ -242,6 +252,9 @@ class TableModel:
                 raise PredictionError(f"{rows.name} has no column '{lacking[0]}' to form subgroups by")
             if labelled and person and PERSON not in identifiers:
                 notify(f"note: {rows.name} has no column '{person}', so the intervals take each row for another person")
+            if scoring.with_digests:
+                columns = [*self.reader.inputs, str(self.reader.target)]
+                identifiers[DIGEST] = value_digests(rows.columns, columns, len(rows.numbers)).tolist()
             if name := scoring.shuffled:
                 rows = replace(rows, columns={**rows.columns, name: random.permutation(rows.columns[name])})
             targets = self._targets(rows) if labelled else None

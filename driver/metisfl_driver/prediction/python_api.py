@@ -34,6 +34,7 @@ from metisfl_driver.prediction.stored import (
     open_result,
     warn_of_global_model,
 )
+from metisfl_driver.prediction.trained_rows import TrainedRowCheck
 
 _process = SharedProcess()
 """All calls share one child, which imports the frameworks once. Each call loads its model anew."""
@@ -101,7 +102,7 @@ def evaluate(
     """Score the result of a run on labelled data, as `metisfl evaluate` does. **This executes the run's code.** The
     arguments are those of `predict`. A table needs the target column, and a folder of images a subfolder for each
     class. `by` names columns for whose values the metrics are also computed, and `importance` ranks the inputs.
-    Raises PredictionError."""
+    Raises PredictionError, also for rows that the run has trained on, unless `accept` has HeldOutExamplesTrained."""
     request = opened_request(
         run, parameters, analysis, project, key, is_current=current_code, model=model, accept=accept
     )
@@ -199,6 +200,7 @@ def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_pro
         notify(request.coverage_note)
     note_large_model(request.result, notify)
 
+    trained_rows = TrainedRowCheck.of(request)
     launch = Launch.of(request.result, paths_of(data))
     confinement = launch.confinement
     if owns_process and confinement is None and launch.python is None:
@@ -206,7 +208,7 @@ def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_pro
         with ExitStack() as stack:
             with rare_collections():
                 model = stack.enter_context(load_model(request, reads))
-            yield Answers(model.description, model.batches, notify)
+            yield Answers(model.description, model.batches, notify, trained_rows)
         skip_collections_at_exit()
         return
 
@@ -216,7 +218,7 @@ def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_pro
     with _process.reserved(launch) as process:
         try:
             description = process.load(load_here(request, launch), listener)
-            yield Answers(description, partial(process.batches, listener=listener), notify)
+            yield Answers(description, partial(process.batches, listener=listener), notify, trained_rows)
         finally:
             if confinement:
                 process.stop()

@@ -11,7 +11,7 @@ from metisfl.metrics.paired import pseudo_values
 from metisfl.metrics.validation import SITES, SIZES, Floats, Outcomes, validation_sums, with_merged_subgroups
 from metisfl.spec.derived import MAX_SUBGROUPS
 from metisfl_driver.prediction import PredictionError
-from metisfl_driver.prediction.models import PERSON, Batch, Description, subgroup_key
+from metisfl_driver.prediction.models import DIGEST, PERSON, Batch, Description, subgroup_key
 from metisfl_reports.validation.building import validation_of
 from metisfl_reports.validation.subgroups import merged_by_persons, merged_by_sites
 
@@ -30,12 +30,17 @@ class Answered(NamedTuple):
     subgroups: Mapping[str, Sequence[str]]
     """Each example's value, by column."""
 
+    digests: Sequence[int] = ()
+    """The digest of each row of a table, if it was asked for."""
+
 
 def answered(batches: Iterable[Batch], classes: int, by: Sequence[str] = ()) -> Answered:
     """Collect at least one labelled batch. `classes` is 0 for a regression."""
     targets, predicted, risks, of_true_class = [], [], [], []
     texts: dict[str, list[str]] = {key: [] for key in (PERSON, *map(subgroup_key, by))}
+    digests: list[int] = []
     for batch in batches:
+        digests += batch.identifiers.get(DIGEST, ())
         assert batch.targets is not None
         targets.append(batch.targets)
         predicted.append(batch.predicted if classes else batch.outputs.astype(np.float64))
@@ -59,7 +64,7 @@ def answered(batches: Iterable[Batch], classes: int, by: Sequence[str] = ()) -> 
         losses = -np.log(np.concatenate(of_true_class, dtype=np.float64).clip(_SMALLEST_PROBABILITY, 1))
     else:
         losses = pseudo_values(outcomes)["rmse"]
-    return Answered(outcomes, losses, {column: texts[subgroup_key(column)] for column in by})
+    return Answered(outcomes, losses, {column: texts[subgroup_key(column)] for column in by}, digests)
 
 
 def validation_of_file(answers: Answered, model: Description) -> ValidationDocument:

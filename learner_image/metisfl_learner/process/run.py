@@ -3,8 +3,8 @@
 import asyncio
 import signal
 import sys
-from collections.abc import Callable, Collection
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,6 +15,7 @@ from metisfl import __version__, logs
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.host.files import TextError, read_text
 from metisfl.host.garbage import rare_collections
+from metisfl.host.row_hashes import read_key
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import CONFINEMENT_FILE, LEAVING_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome, has_model
 from metisfl.user_code.code_digest import Code, code_of
@@ -25,6 +26,11 @@ from metisfl.wire.model_files import PUBLISHED_FOLDER
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_learner.checks.example_sets.records import TrainedExamples, compare_with_peers
+from metisfl_learner.checks.example_sets.table_rows import (
+    compare_counted_rows,
+    compare_with_initial_model,
+    keep_trained_rows,
+)
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.retry import Retries
@@ -44,6 +50,7 @@ from metisfl_learner.session.published import ModelOutput
 from metisfl_learner.tables.access import KeptRows, TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows, SameRowsError
+from metisfl_learner.tables.row_hashes import HashedTables
 from metisfl_learner.tables.splitting import EVALUATE_ON, Splitting
 from metisfl_learner.tasks.execution import PreparedLearner, context_of, prepare
 from metisfl_learner.terms import Terms
@@ -104,7 +111,10 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
 
         learner_class, code_sha256 = await _load_entrypoint(client, settings, gate, worker, log)
         kept_rows: KeptRows = {}
-        splitting = Splitting(held_out_only=gate.protects_training_rows and EVALUATE_ON not in settings.parameters)
+        splitting = Splitting(
+            held_out_only=gate.protects_training_rows and EVALUATE_ON not in settings.parameters,
+            by_all_cells=gate.protects_training_rows,
+        )
         request = join_request(settings, learner_class.framework, learner_class.supports)
         request.code_sha256 = code_sha256
         writes = PendingWrites(worker.defer)
@@ -333,6 +343,7 @@ def _prepare(
     group = None
     if settings.group_rows is not None:
         group = GroupRows(settings.group_rows, settings.ordinal or 0, settings.row_parts)
+    hashed = HashedTables(read_key()) if settings.row_hashes_dir else None
     context = context_of(
         terms,
         logs.logger(settings.entrypoint, learner=terms.learner_id, federation=terms.federation),
@@ -344,6 +355,7 @@ def _prepare(
             kept=kept,
             split_key=settings.split_key,
             group=group,
+            hashed=hashed,
             splitting=splitting,
             leaves_out_subgroups=gate.allows_regression_details(masked=False),
             pools_below=gate.rules.pools_below,
@@ -365,25 +377,41 @@ def _prepare(
             )
     except StatisticsNeeded:
         _claim_rows(settings, group, examples=None)
+        if hashed and hashed.used_count and settings.fingerprints_dir:
+            with _faults_end_learner():
+                compare_counted_rows(hashed.used, context, settings.fingerprints_dir)
         raise
 
     persons = prepared.description.persons
     examples = prepared.description.train_examples if persons is None else persons.train.rows
     _claim_rows(settings, group, examples, persons)
+    if learner_class.framework == AGGREGATOR:
+        return prepared
+    with _faults_end_learner():
+        return _compare_examples(settings, prepared, examples)
+
+
+@contextmanager
+def _faults_end_learner() -> Iterator[None]:
     try:
-        return prepared if learner_class.framework == AGGREGATOR else _compare_examples(settings, prepared)
+        yield
     except FaultError as error:
         raise EntrypointError(str(error), error) from error
 
 
-def _compare_examples(settings: Settings, prepared: PreparedLearner) -> PreparedLearner:
-    """Compare the examples with those of other local learners and of the last start."""
+def _compare_examples(settings: Settings, prepared: PreparedLearner, train_rows: int) -> PreparedLearner:
+    """Compare the examples with those of other local learners, of the last start, and of the initial model."""
     context = prepared.context
     if settings.fingerprints_dir is not None:
         compare_with_peers(prepared.examples, context, settings.fingerprints_dir)
-    if settings.state_dir is None or context.tables.has_divided:
-        return prepared
-    record = TrainedExamples(prepared.examples, context, settings.state_dir)
+    hashed, keep_rows = context.tables.hashed, None
+    if hashed and hashed.key and settings.row_hashes_dir:
+        compare_with_initial_model(hashed.held_out, context, settings.row_hashes_dir)
+        # Code that takes only some of a table's training rows does not say which.
+        if train_rows >= hashed.used_count > 0:
+            keep_rows = partial(keep_trained_rows, hashed.used, context, settings.row_hashes_dir)
+    state_dir = None if context.tables.has_divided else settings.state_dir
+    record = TrainedExamples(prepared.examples, context, state_dir, keep_rows)
     record.compare()
     return replace(prepared, trained_examples=record)
 

@@ -100,6 +100,9 @@ class Settings:
     fingerprints_dir: Path | None = None
     """The folder in which the learners of a local run compare their examples."""
 
+    row_hashes_dir: Path | None = None
+    """The folder in which a local run keeps the hashes of its training rows."""
+
     group_model: Path | None = None
     """See `ModelOutput`."""
 
@@ -179,6 +182,7 @@ class Settings:
             group_member=reader.flag(Variable.GROUP_MEMBER),
             behind_aggregator=reader.flag(Variable.BEHIND_AGGREGATOR),
             fingerprints_dir=reader.path(Variable.FINGERPRINTS_DIR),
+            row_hashes_dir=reader.path(Variable.ROW_HASHES_DIR),
             group_rows=reader.path(Variable.GROUP_ROWS),
             group_model=reader.path(Variable.GROUP_MODEL),
             row_parts=(reader.integer(Variable.GROUP_SIZE, 1) or 1) if reader.flag(Variable.DIVIDE_ROWS) else 1,

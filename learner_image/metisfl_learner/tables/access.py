@@ -7,6 +7,9 @@ from os import PathLike, fspath
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
+import numpy as np
+from numpy.typing import NDArray
+
 from metisfl.disclosure import persons
 from metisfl.faults import Warn
 from metisfl.host.extras import TABLES, lacking
@@ -16,14 +19,12 @@ from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
+from metisfl_learner.tables.row_hashes import HashedTables
 from metisfl_learner.tables.splitting import Share, Splitting
 from metisfl_learner.tables.usable_rows import Taken, count_usable, varies
 from metisfl_reader.options import FileOptions
 
 if TYPE_CHECKING:
-    import numpy as np
-    from numpy.typing import NDArray
-
     from metisfl.api.statistics import StatisticsDocument
     from metisfl.sites.row_sets import UsedRows
     from metisfl.spec.table import TableSpec
@@ -74,6 +75,9 @@ class TableAccess:
 
     group: GroupRows | None = None
     """The rows of the other learners behind the site's aggregator; None without an aggregator."""
+
+    hashed: HashedTables | None = field(default=None, kw_only=True)
+    """Collects hashes of the rows, if the learner belongs to a local run."""
 
     clips: bool = False
     """True if statistics or metrics are private, so that values beyond the declaration are clipped and not refused."""
@@ -155,7 +159,8 @@ class TableAccess:
     ) -> Table:
         """Read and prepare a table, as `LearnerContext.table` documents. Also raises StatisticsNeeded."""
         self._check_can_read()
-        from metisfl.spec.derived import read_table, recipe_of
+        from metisfl.spec.derived import input_columns, read_table, recipe_of
+        from metisfl.spec.table import StatisticsMode
         from metisfl_learner.tables.site_rows import SiteRows
         from metisfl_learner.tables.split import TableSplit, holds_out_any
         from metisfl_learner.tables.table import report_missing
@@ -188,7 +193,11 @@ class TableAccess:
             self.group.add(split)
 
         can_prepare_now = self.statistics or self.preparation or self.alone
-        if spec.has_statistics and not can_prepare_now:
+        waits = spec.has_statistics and not can_prepare_now
+        if self.hashed is not None and (not waits or spec.statistics is StatisticsMode.ONLY):
+            names = [*input_columns(spec), *filter(None, [spec.target])]
+            self.hashed.add(split.rows.columns, names, split.train, split.test)
+        if waits:
             self._keep(rows, source, options)
             self._wait_for_statistics(site, share)
         # An expression could make the warning depend on one row, and it has no noise.
@@ -220,6 +229,8 @@ class TableAccess:
         spec = read_table(self.declaration)
         rows = self._file_rows(file, spec, options, log, warn)
         self._keep(rows, file, options)
+        if self.hashed is not None:
+            self.hashed.add(rows.columns, list(rows.columns), np.arange(len(rows.numbers)), held_out=np.arange(0))
         settings = AnalysisSettings(
             declaration=self.declaration,
             analyses=self.analyses,

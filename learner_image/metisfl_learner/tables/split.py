@@ -8,9 +8,9 @@ import hashlib
 from dataclasses import dataclass, replace
 
 import numpy as np
-from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import NDArray
 
+from metisfl.sites.row_sets import keyed_ids
 from metisfl.spec.table import TableSpec
 from metisfl.tables.date_parts import dates_of, sides_of
 from metisfl.tables.preparation import is_missing
@@ -129,12 +129,7 @@ def _are_in(share: Share, names: Digests) -> NDArray[np.bool_]:
 
 def _encrypted(digests: Digests, key: str) -> Digests:
     """Apply AES as a pseudorandom function: without the key, a row's content says nothing about its place."""
-    blocks = np.zeros((len(digests), 2), "<u8")
-    blocks[:, 0] = digests
-    aes_key = hashlib.sha256(key.encode(errors="surrogateescape")).digest()
-    encrypted = Cipher(algorithms.AES(aes_key), modes.ECB()).encryptor().update(blocks.tobytes())
-    first_halves = np.frombuffer(encrypted, "<u8")[::2]
-    return first_halves.astype(np.uint64)
+    return keyed_ids(digests, hashlib.sha256(key.encode(errors="surrogateescape")).digest())
 
 
 def _copy_numbers(digests: Digests) -> Digests:

@@ -11,6 +11,7 @@ _FROM_CODE_OR_SETTINGS = {
     Fault.PARAMETER_MISSPELT,
     Fault.SETTING_OVERRIDDEN,
     Fault.EXAMPLES_SHARED,
+    Fault.ROWS_REPEATED,
     "BaselineWithheld",
     "BatchNormInMicroBatches",
     "DefaultSettingUsed",

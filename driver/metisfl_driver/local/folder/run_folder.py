@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from metisfl.api import FederationState
 from metisfl.archive.manifest import FROZEN_FILE, MODELS
+from metisfl.host import row_hashes
 from metisfl.host.disks import check_room
 from metisfl.sites.outcome import BEST_FILE, CODE_FILE, FINAL_FILE, MODEL_FILE
 from metisfl.wire.model_choice import ModelId
@@ -215,6 +216,11 @@ class RunFolder:
     @property
     def learner_states(self) -> Path:
         return self.root / "learners"
+
+    @property
+    def row_hashes(self) -> Path:
+        """The folder with keyed hashes of the rows that have trained the model."""
+        return self.root / row_hashes.FOLDER
 
     def learner_state(self, name: str) -> Path:
         return self.learner_states / name

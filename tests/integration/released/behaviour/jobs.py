@@ -37,7 +37,7 @@ def commands() -> Seen:
         "run federation.yaml --output trained --json",
         "status ./trained --json",
         "statistics ./trained --json",
-        "evaluate trained a.csv --json",
+        "evaluate trained new.csv --json",
         "predict trained b.csv -o predictions.csv",
         "predict trained missing.csv",
         "export ./trained -o archive.tar",
@@ -53,7 +53,7 @@ def commands() -> Seen:
 
 def python_calls() -> Seen:
     yield "metisfl.predict", described(metisfl.predict("trained", "b.csv"))
-    yield "metisfl.evaluate", described(metisfl.evaluate("trained", "a.csv"))
+    yield "metisfl.evaluate", described(metisfl.evaluate("trained", "new.csv"))
     yield "metisfl.read_model", described(metisfl.read_model(metisfl.find_model("trained")))
     without_statistics = studies.training({"statistics": "Disabled", "scaling": "Range"})
     simulated = metisfl.simulate(without_statistics, output="simulated", workers=1, progress=False)

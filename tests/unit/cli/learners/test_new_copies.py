@@ -16,6 +16,7 @@ CHANCE = np.random.default_rng(0)
 Y = CHANCE.choice(["no", "yes"], 600, p=[0.8, 0.2])
 MEASURED = pd.DataFrame(CHANCE.normal(size=(600, 4)).round(2)).add_prefix("lab").assign(y=Y)
 ANSWERS = pd.DataFrame(CHANCE.choice(["low", "mid", "high"], (600, 4))).add_prefix("question").assign(y=Y)
+NOTES = pd.DataFrame({"note": [f"the patient came back after {days} days" for days in range(600)], "y": Y})
 COUNTIES = MEASURED.iloc[CHANCE.integers(100, size=600)].assign(y=Y)
 
 
@@ -25,10 +26,11 @@ COUNTIES = MEASURED.iloc[CHANCE.integers(100, size=600)].assign(y=Y)
         (MEASURED, [], True),
         (pd.concat([MEASURED, *[MEASURED[Y == "yes"]] * 4]), [], True),
         (MEASURED.assign(patient=np.arange(600) // 3), ["--person", "patient"], None),
+        (NOTES, ["--text", "note", "--no-person"], True),
         (ANSWERS, [], None),
         (COUNTIES, [], None),
     ],
-    ids=["measured", "oversampled", "persons", "few values", "few combinations of many values"],
+    ids=["measured", "oversampled", "persons", "texts", "few values", "few combinations of many values"],
 )
 def test_copies_stay_together_unless_rows_agree_by_chance(rows, options, expected, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
