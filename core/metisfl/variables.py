@@ -238,9 +238,19 @@ class LearnerVariable(Variable):
         "`true`: an external site may send the counts behind pooled metrics without masks",
         "`false`",
     )
+    ALLOW_MODEL_STATISTICS = (
+        "METISFL_ALLOW_MODEL_STATISTICS",
+        "`true`: an external site may send an initial model with statistics of its own examples",
+        "`false`",
+    )
     ALLOW_PLAIN_UPDATES = (
         "METISFL_ALLOW_PLAIN_UPDATES",
         "`true`: an external site may send updates and the sums of analyses that the controller can read",
+        "`false`",
+    )
+    ALLOW_SIMILAR_ROWS = (
+        "METISFL_ALLOW_SIMILAR_ROWS",
+        "`true`: an external site may send exact sums although its file differs by a few persons from an earlier one",
         "`false`",
     )
     ACCEPT = (
@@ -300,6 +310,11 @@ class LearnerVariable(Variable):
     BEHIND_AGGREGATOR = (
         "METISFL_BEHIND_AGGREGATOR",
         "`true`: the site's floors are applied by its aggregator on another machine; `metisfl join` sets this",
+        "`false`",
+    )
+    GROUP_MASKED = (
+        "METISFL_GROUP_MASKED",
+        "`true`: the federation masks the update of the site's own aggregator; `metisfl join --aggregate` sets this",
         "`false`",
     )
     GROUP_MEMBER = (

@@ -37,6 +37,7 @@ from metisfl_learner.context.sources import SourcePartitions
 from metisfl_learner.context.timeline import Timeline
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import FaultError
+from metisfl_learner.model_statistics import ModelStatistics
 from metisfl_learner.prediction import Predictor, TrainedModel
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tables.access import TableAccess, TablePartition
@@ -761,6 +762,9 @@ class Learner(ABC):
     continues_after_failures: bool = False
     """Set this to True to keep the learner running after its code has raised exceptions in three tasks in a row. Rounds
     close without its update only if the protocol's `quorumPercent` allows that."""
+
+    _model_statistics: ModelStatistics | None = None
+    """The statistics of this learner's examples that an adapter knows to be in `initial_weights`."""
 
     _counts_examples_in_training: ClassVar[bool] = False
     """Whether only a training tells the number of examples, unless the user has set `train_examples`."""

@@ -25,6 +25,8 @@ _KEPT = (
     LearnerVariable.SHARE_ERRORS,
     LearnerVariable.ALLOW_PLAIN_UPDATES,
     LearnerVariable.ALLOW_METRIC_DETAILS,
+    LearnerVariable.ALLOW_MODEL_STATISTICS,
+    LearnerVariable.ALLOW_SIMILAR_ROWS,
     LearnerVariable.ACCEPT,
     LearnerVariable.SHARE_METRICS,
     LearnerVariable.SHARE_SUMS,

@@ -17,10 +17,12 @@ from metisfl.wire.model_files import Model
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.checks.ignored_settings import DEFAULT_LEARNING_RATE
 from metisfl_learner.learner import Progress
+from metisfl_learner.privacy.rules import PolicyError
 from tests.conformance import rounds
 from tests.support.clinical import calibration_error, harrells_c
 from tests.support.faults import accepting, stops
 from tests.support.held_states import check_large_state, make_states_large
+from tests.support.model_statistics import SITES, first_version
 
 keras = pytest.importorskip("keras", reason="needs the extra keras")
 
@@ -437,6 +439,41 @@ def test_learner_uses_the_normalization_of_the_model_that_it_gets(make_context: 
     assert second.evaluate(start).metrics == pytest.approx(first.evaluate(start).metrics)
     assert second.model.predict(X, verbose=0) == pytest.approx(first.model.predict(X, verbose=0))
     assert second.train(start, task()).metrics == pytest.approx(first.train(start, task()).metrics)
+
+
+def normalising(site: int, *, adapts: bool = True, **given: Any) -> Callable[[LearnerContext], KerasLearner]:
+    x, y = SITES[site]
+    x = x[:, :2].astype(np.float32)
+    normalization = keras.layers.Normalization(**given)
+    model = keras.Sequential([keras.Input((2,)), normalization, keras.layers.Dense(2, "softmax")])
+    if adapts:
+        normalization.adapt(x)
+    model.compile("sgd", "sparse_categorical_crossentropy")
+    return lambda context: KerasLearner(context, model, (x, y), (x[:5] + 1, y[:5]))
+
+
+def test_with_masks_the_first_round_fits_the_normalization_to_all_sites(make_context: Context) -> None:
+    start, other_start = (first_version(normalising(site), masked=True) for site in (0, 1))
+    for name in ("normalization/mean", "normalization/variance"):
+        assert np.array_equal(start[name], other_start[name])
+
+    results = [normalising(site)(make_context()).train(start, task()) for site in range(3)]
+    assert all(result.metrics["train_loss"] < 5 for result in results)
+    sizes = [result.examples for result in results]
+    mean, variance = (
+        np.average([result.weights[f"normalization/{name}"] for result in results], axis=0, weights=sizes)
+        for name in ("mean", "variance")
+    )
+    assert mean == pytest.approx(np.concatenate([x[:, :2] for x, _ in SITES]).mean(axis=0), rel=1e-5)
+    within_sites = np.concatenate([x[:, :2] - x[:, :2].mean(axis=0) for x, _ in SITES])
+    assert variance == pytest.approx(within_sites.var(axis=0), rel=1e-3)
+
+
+def test_without_masks_only_an_adapted_normalization_needs_the_consent_of_a_site() -> None:
+    with pytest.raises(PolicyError, match="modelStatistics: the means and variances of a Normalization layer"):
+        first_version(normalising(0), masked=False)
+    assert not first_version(normalising(0, adapts=False), masked=False)["normalization/mean"].any()
+    assert "normalization/mean" not in first_version(normalising(0, adapts=False, mean=1, variance=2), masked=False)
 
 
 def test_loading_into_another_model_is_refused() -> None:

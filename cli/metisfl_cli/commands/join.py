@@ -50,6 +50,8 @@ class _Options:
     policy: Path | None
     allow_plain_updates: bool
     allow_metric_details: bool
+    allow_model_statistics: bool
+    allow_similar_rows: bool
     fixed_seeds: bool
     share_errors: bool
     accept: tuple[str, ...]
@@ -151,6 +153,18 @@ def _print_installation_and_exit(context: click.Context, _: click.Parameter, mod
     is_flag=True,
     help="Also take part if the coordinator can read your updates, or your sums for analyses. They can reveal single "
     "examples. By default, they need masks, encryption or your learner's differential privacy.",
+)
+@click.option(
+    "--allow-model-statistics",
+    is_flag=True,
+    help="Also supply the initial model if it has statistics of your examples that all sites can then read, such as "
+    "the first centres of k-means, or the means of a scaler in a study without masks.",
+)
+@click.option(
+    "--allow-similar-rows",
+    is_flag=True,
+    help="Answer exact analyses and statistics although your file differs by only a few persons from one that you have "
+    "answered for. The two results can show their values. rowSets: Distinct needs an exception instead.",
 )
 @click.option(
     "--fixed-seeds",
@@ -297,7 +311,7 @@ def join(**arguments: Any) -> None:
         click.echo(f"the study names the environment {bundle.spec.environment}; it runs in {sys.prefix}", err=True)
 
     state_dir = _state_dir(options, bundle)
-    record_variables = {} if policy is None else _prepare_record(policy, state_dir)
+    record_variables = _prepare_record(policy, state_dir)
     if options.confine or options.confinement:
         confinement = _with_base_model(_confinement(options, policy), options, bundle, policy)
         parameters = confinement.parameters
@@ -429,6 +443,10 @@ def _option_variables(options: _Options) -> dict[str, str]:
         variables[LearnerVariable.ALLOW_PLAIN_UPDATES] = "true"
     if options.allow_metric_details:
         variables[LearnerVariable.ALLOW_METRIC_DETAILS] = "true"
+    if options.allow_model_statistics:
+        variables[LearnerVariable.ALLOW_MODEL_STATISTICS] = "true"
+    if options.allow_similar_rows:
+        variables[LearnerVariable.ALLOW_SIMILAR_ROWS] = "true"
     if options.fixed_seeds:
         variables[LearnerVariable.FIXED_SEEDS] = "true"
     if options.share_errors:
@@ -565,8 +583,7 @@ def _start_confined(
     records_dir = records_folder(os.environ, state_dir)
     if records_dir is not None:
         confinement = confinement.model_copy(update={"hidden": [*confinement.hidden, records_dir]})
-        if policy is not None:
-            record = Record(records_dir, policy.dataset)
+        record = Record(records_dir, policy.dataset if policy else None)
 
     output = None if options.output is None else options.output.absolute()
 
@@ -616,7 +633,7 @@ def _read_policy(file: Path) -> PolicySpec:
         raise click.UsageError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
 
 
-def _prepare_record(policy: PolicySpec, state_dir: Path) -> dict[str, str]:
+def _prepare_record(policy: PolicySpec | None, state_dir: Path) -> dict[str, str]:
     """Prepare the record of the data set's limits, and return the environment variables that locate it.
 
     The other default state directories are added to the record, because earlier releases have stored limits there.
@@ -627,7 +644,7 @@ def _prepare_record(policy: PolicySpec, state_dir: Path) -> dict[str, str]:
 
     if (folder := records_folder(os.environ, state_dir)) is None:
         return {}
-    if limits_of(policy):
+    if policy is not None and limits_of(policy):
         other_state_dirs = (path for path in sorted(SITES.glob("*/")) if path.resolve() != state_dir.resolve())
         try:
             Record(folder, policy.dataset).adopt(other_state_dirs)

@@ -263,10 +263,11 @@ class PolicySpec(SpecModel):
     """What happens if the rows of an analysis differ from those of an earlier one by fewer than `table.minCount`
     persons, or if a condition in an expression or the date of `table.time` singles out so few. `Warn`: the steward is
     told. `Distinct`: the study is refused, and no study may set the options for reading the file. The default is
-    `Distinct` with `expressions` or `table.splitByTime`, and otherwise `Warn`."""
+    `Distinct` with `expressions` or `table.splitByTime`. Otherwise, the site only refuses exact analyses and statistics
+    if its whole file differs by so few persons from one that it has answered for, and warns of the rest."""
 
     row_set_exceptions: Annotated[list[_Exception], Field(max_length=1000)] | None = None
-    """Studies that Distinct does not refuse, each as its refusal has named it."""
+    """Studies that `rowSets` does not refuse, each as its refusal has named it."""
 
     min_time_step: PositiveDecimalString | None = None
     """The smallest `timeStep` of a survival curve, and the shortest interval of a Cox analysis's `baseline`. If it is
@@ -280,6 +281,11 @@ class PolicySpec(SpecModel):
 
     send_initial_model: bool = True
     """Whether the learner may supply the initial model."""
+
+    model_statistics: bool | None = None
+    """Whether that model may have statistics of this site's examples, which all sites can then read: the first centres
+    of k-means, or a scaler or `Normalization` layer that no masked sum can fit. Without this field, it may only with
+    `join --allow-model-statistics`. `false` rules that option out."""
 
     send_statistics: bool = True
     """Whether the learner may contribute to the statistics of `spec.table`. If not, it can still join a federation that

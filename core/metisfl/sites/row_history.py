@@ -18,12 +18,15 @@ import numpy as np
 from metisfl.sites import record_files
 from metisfl.sites.budget_file import RecordError, read_checked, write_checked
 from metisfl.sites.record import Record
-from metisfl.sites.row_sets import RowSet, Snapshot
+from metisfl.sites.row_sets import TABLE, RowSet, Snapshot
 
 type Outcome = Literal["answered", "refused", "allowed"]
 
 INDEX = "index.json"
 KEY_BYTES = 32
+
+FILE = "the file"
+"""The name that is used instead of an analysis's name for all rows of a file that has given exact sums."""
 
 
 @dataclass(frozen=True)
@@ -56,6 +59,14 @@ class RecordedSet:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "columns", tuple(self.columns))  # JSON gives a list.
+
+    @classmethod
+    def of_file(cls, study: str, place: str, snapshot: str, bitmap: str) -> RecordedSet:
+        """Return the entry for a whole file. `place` is a digest of its path, or empty if that is not known.
+
+        The entry is a part without columns, so that no analysis is compared with it.
+        """
+        return cls(study, "", FILE, place, 0, snapshot, bitmap, is_part=True)
 
     def is_compared_with(self, other: RecordedSet) -> bool:
         """Return whether this set must be compared with `other`, because sums over them could be subtracted from each
@@ -139,6 +150,17 @@ class RowHistory:
             "notices": [asdict(entry) for entry in self.notices],
         }
         write_checked(self.folder / INDEX, "rowSets", index)
+
+    def summed_files(self) -> dict[str, list[RecordedSet]]:
+        """Return the entries of the files that have given exact sums, by the names of their snapshots.
+
+        The sets of analyses count too, because releases up to 0.11.0 have recorded no files.
+        """
+        entries: dict[str, list[RecordedSet]] = {}
+        for recorded in self.sets:
+            if recorded.analysis != TABLE:
+                entries.setdefault(recorded.snapshot, []).append(recorded)
+        return entries
 
     def snapshot(self, name: str) -> Snapshot:
         """Load the snapshot that `store` has stored under this name."""

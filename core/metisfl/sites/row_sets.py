@@ -55,6 +55,9 @@ class UsedRows:
     criteria: Mapping[str, Collection[str]] = field(default_factory=dict)
     """For each analysis, the texts of those `conditions` that are part of a `where`. The census counts their rows."""
 
+    path: str = ""
+    """The absolute path of the file; empty if the rows are a DataFrame, or only a part of their file."""
+
 
 @dataclass(frozen=True, eq=False)
 class Snapshot:
@@ -128,6 +131,30 @@ class RowSetComparison:
         self._in_earlier = earlier.ids[positions] == later.ids
         self._in_later = np.zeros(len(earlier.ids), np.bool_)
         self._in_later[positions[self._in_earlier]] = True
+
+    @property
+    def is_unchanged(self) -> bool:
+        """Whether both snapshots have the same rows."""
+        return bool(self._in_earlier.all() and self._in_later.all())
+
+    @property
+    def shares_most_rows(self) -> bool:
+        """Whether more than half of the rows of the smaller snapshot are in the other one."""
+        return 2 * int(np.count_nonzero(self._in_earlier)) > min(len(self._earlier.ids), len(self._later.ids))
+
+    def small_file_difference(self, min_count: int) -> Difference | None:
+        """Return what `small_difference` does for all rows of both snapshots.
+
+        Without persons, an edited row counts there as two, one removed and one added. Here it may be one.
+        """
+        if difference := self.small_difference(np.ones_like(self._in_later), np.ones_like(self._in_earlier), min_count):
+            return difference
+        removed = self._earlier.count(~self._in_later, min_count)
+        added = self._later.count(~self._in_earlier, min_count)
+        persons = max(removed, added)
+        # With the same persons on both sides, `small_difference` has counted each of them once.
+        may_be_few = 0 < persons < min_count and not self._have_same_persons
+        return Difference(persons, is_certain=False) if may_be_few else None
 
     def small_difference(self, earlier: RowSet, later: RowSet, min_count: int) -> Difference | None:
         """Return by how many persons two sets differ, or None if they are equal or differ by `min_count` persons or

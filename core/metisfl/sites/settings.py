@@ -29,6 +29,9 @@ class SiteSettings:
     is_group_member: bool = False
     """Whether the site's own aggregator has started this learner. The two share the policy."""
 
+    is_group_masked: bool = False
+    """Whether the federation masks the update of that aggregator, even if its group is too small for masks."""
+
     earlier_studies: EarlierStudies = field(default_factory=EarlierStudies)
 
     allows_plain_updates: bool = False
@@ -37,6 +40,12 @@ class SiteSettings:
 
     allows_metric_details: bool = False
     """Whether the steward has consented with an option that the counts behind pooled metrics leave without masks."""
+
+    allows_model_statistics: bool = False
+    """Whether the steward has consented with an option that the initial model has statistics of the site's examples."""
+
+    allows_similar_rows: bool = False
+    """Whether the steward has consented with an option to exact sums of a file that is similar to an earlier one."""
 
     share_metrics: bool = True
     """Whether the site's own metrics may be shown. Otherwise, they only count towards means."""

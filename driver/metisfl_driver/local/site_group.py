@@ -111,6 +111,7 @@ def _run_on_current_terms(site: SiteGroup, variables: Mapping[str, str], display
 
     if terms.why_not_masked:
         display.note(terms.why_not_masked)
+        variables = {**variables, LearnerVariable.GROUP_MASKED: "true"}
     has_several_learners = site.learners + site.others > 1
     if LearnerVariable.POLICY in variables and federation.spec.table is None and has_several_learners:
         display.note(_UNCHECKED_ROWS)
@@ -170,6 +171,9 @@ def _member_settings(variables: Mapping[str, str]) -> dict[str, str]:
         LearnerVariable.COMMAND_DIR,
         LearnerVariable.GROUP_MODEL,
         LearnerVariable.FIXED_SEEDS,
+        LearnerVariable.GROUP_MASKED,
+        LearnerVariable.ALLOW_MODEL_STATISTICS,
+        LearnerVariable.ALLOW_SIMILAR_ROWS,
         LearnerVariable.ACCEPT,
         LearnerVariable.SPLIT_KEY,
         LearnerVariable.POLICY,

@@ -180,6 +180,7 @@ class AnalysesGate:
         if self.used_rows is None:
             self.similar_rows.repeat_notices(analysis)
         else:
+            self.similar_rows.admit_file(self.used_rows(), is_census=analysis is None)
             self.similar_rows.admit(self.used_rows(), analysis)
 
 

@@ -11,6 +11,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
 from metisfl.sites.floors import STRONG_DELTA, STRONG_EPSILON, named_data
 from metisfl.sites.language_models import REPEATS_TEXTS, has_language_model
+from metisfl_learner.model_statistics import ModelStatistics
 from metisfl_learner.privacy.rules import PolicyError, check_table_size
 from metisfl_learner.privacy.site_rules import SiteRules
 from metisfl_learner.terms import Terms, has_texts
@@ -84,6 +85,19 @@ def check_fine_tuning(rules: SiteRules, terms: Terms) -> None:
             "a fine-tuned encoder can remember single texts. Train only a head, with the gradient steps of `metisfl "
             "new` or with table.text.frozenEncoder: true, or set table.fineTuning: true in the site's policy",
         )
+
+
+def check_model_statistics(rules: SiteRules, statistics: ModelStatistics) -> None:
+    """Check an initial model that has statistics of the site's own examples."""
+    if rules.model_statistics or statistics.may_be_public:
+        return
+    remedy = "masks, with which all sites fit them together" if statistics.averaged else "values from no site's data"
+    raise PolicyError(
+        "modelStatistics",
+        f"{statistics.what} describe this site's examples, and would reach all sites with the initial model. The study "
+        f"needs {remedy}, or spec.initialModel, or the steward's consent: `metisfl join --allow-model-statistics`, or "
+        "modelStatistics: true in the policy",
+    )
 
 
 def needs_consent(rules: SiteRules, terms: Terms) -> bool:

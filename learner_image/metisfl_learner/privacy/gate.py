@@ -47,6 +47,7 @@ from metisfl_learner.context.row_tally import DataSize
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text
 from metisfl_learner.learner import LearnerContext
+from metisfl_learner.model_statistics import ModelStatistics
 from metisfl_learner.privacy import floors
 from metisfl_learner.privacy.budgets import Budgets, Charge, ChargedSteps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of, instruction_fields
@@ -94,14 +95,15 @@ class Gate:
         *,
         record: SiteRecord | None = None,
         row_record: Record | None = None,
+        file_record: Record | None = None,
         approval: Approval | None = None,
         state_dir: Path | None = None,
     ) -> None:
         """Create a gate for a `site`, or without one for a study's own learner.
 
         Without `budgets`, differential privacy is refused. `row_record` keeps the rows of analyses, and defaults to
-        that of `record`. `state_dir` keeps the record of the masked totals of metrics, and an external site's own
-        metrics.
+        that of `record`. `file_record` keeps the files that have given exact sums. `state_dir` keeps the record of the
+        masked totals of metrics, and an external site's own metrics.
         """
         self._site = site or SiteSettings()
         self.rules = resolve(self._site)
@@ -112,6 +114,7 @@ class Gate:
         self.totals = MetricTotals(self.ledger, state_dir, self.record.record, may_vote=bool(self._policy.masked_votes))
         self.own_metrics = OwnMetrics(state_dir if self._site.is_external else None)
         self._row_record = row_record or self.record.record
+        self._file_record = file_record
         self._approval = approval
         self._budgets = budgets
         self._terms: Terms | None = None
@@ -288,9 +291,9 @@ class Gate:
         from metisfl_learner.privacy.questions import StatisticsGate
         from metisfl_learner.privacy.similar_rows import SimilarRows
 
+        similar_rows = SimilarRows(terms, self.rules, self._row_record, self.ledger, log, self._file_record)
         if terms.analyses:
             assert used_rows is not None or rows is None
-            similar_rows = SimilarRows(terms, self.rules, self._row_record, self.ledger, log)
             return AnalysesGate(
                 policy=self._policy,
                 record=self.record,
@@ -301,6 +304,14 @@ class Gate:
                 masked=terms.is_masked,
                 min_rows=floors.min_rows(self.rules, terms),
             )
+
+        @cache
+        def accept_rows() -> None:
+            if used_rows is not None:
+                used = used_rows()
+                similar_rows.admit_file(used)
+                if any(used.sets.values()):
+                    self.accept_rows([used], log)
 
         gate = StatisticsGate(
             terms=terms,
@@ -313,7 +324,7 @@ class Gate:
             warnings=warnings,
             is_aggregator=rows is None,
             varies=varies,
-            accept_rows=cache(lambda: self.accept_rows([used_rows()] if used_rows else [], log)),
+            accept_rows=accept_rows,
         )
         if not terms.evaluator:
             gate.begin(rows)
@@ -465,6 +476,17 @@ class Gate:
             pb.CAPABILITY_UNMASKED_CELLS: self.allows_regression_details(masked=False),
         }
         return [number for number in capabilities if is_allowed.get(number, True)]
+
+    def release_model_statistics(self, statistics: ModelStatistics) -> Sequence[str]:
+        """Return the tensors of the initial model that stay at the site, because a masked sum will fit them.
+
+        If there is no such sum, all are sent, which needs a site's consent.
+        """
+        is_masked = self._site.is_group_masked or (self._terms is not None and self._terms.is_masked)
+        if is_masked and statistics.averaged:
+            return statistics.averaged
+        floors.check_model_statistics(self.rules, statistics)
+        return ()
 
     def release_size(self, size: DataSize) -> DataSize:
         """Return what may be sent about the size of the learner's data. This method does not write to disk.

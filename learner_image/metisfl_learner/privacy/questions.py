@@ -101,7 +101,7 @@ class StatisticsGate:
     """Whether this is an aggregator, whose learners have added the noise in their own gates."""
 
     accept_rows: Callable[[], None]
-    """Calls `Gate.accept_rows` once."""
+    """Compares the site's file, and the rows that the federation chooses in it, with earlier ones. It does so once."""
 
     varies: Callable[[str], bool]
     """Says whether a column varies in the site's whole file, of which an answer covers only a part."""

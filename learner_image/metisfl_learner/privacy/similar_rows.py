@@ -1,11 +1,12 @@
-"""Detects analyses whose rows differ from those of another analysis by only a few persons.
+"""Detects sums whose rows differ from those of other sums by only a few persons.
 
 Subtracting the two results could reveal those persons' values. Each analysis is compared with all earlier ones on the
-data set (docs/privacy/site-policy.md).
+data set, and a site's whole file with all that have given exact sums before (docs/privacy/site-policy.md).
 """
 
 import hashlib
 import hmac
+import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -19,7 +20,7 @@ from numpy.typing import NDArray
 from metisfl.logs import ContextLogger
 from metisfl.sites.budget_file import RecordError
 from metisfl.sites.record import Record
-from metisfl.sites.row_history import Notice, Outcome, RecordedSet, RowHistory
+from metisfl.sites.row_history import FILE, Notice, Outcome, RecordedSet, RowHistory
 from metisfl.sites.row_sets import TABLE, Difference, RowSet, RowSetComparison, Snapshot, UsedRows
 from metisfl.spec.studies import read_analyses
 from metisfl.text import plural
@@ -48,6 +49,17 @@ class _Similar(NamedTuple):
         )
 
 
+class Findings(NamedTuple):
+    """What a learner would find if it compared a study's rows."""
+
+    exception: str = ""
+    """The study's name for `rowSetExceptions`."""
+
+    refused: Sequence[str] = ()
+    answered: Sequence[str] = ()
+    """A message for each similarity for which the learner would refuse the study, and of which it would only warn."""
+
+
 class _Study:
     """The sets of rows that one study's analyses use. Rows are identified with the key of one `RowHistory`."""
 
@@ -55,6 +67,8 @@ class _Study:
         self.key = key
         self.snapshot, order = Snapshot.of(used, bytes.fromhex(key))
         self.rows: dict[RecordedSet, RowSet] = {}
+        place = hmac.new(bytes.fromhex(key), os.fsencode(used.path), "sha256").hexdigest()[:16] if used.path else ""
+        self.file = RecordedSet.of_file(terms.federation, place, self.snapshot.name, bitmap="")
 
         # The digest covers the study's declaration and all of its sets, with the rows in the snapshot's order.
         content = hmac.new(bytes.fromhex(key), f"{terms.table}{terms.analyses}{self.snapshot.name}".encode(), "sha256")
@@ -134,6 +148,22 @@ class _Study:
                     by_analysis[checked.analysis] = _Similar(checked, other, difference)
         return list(by_analysis.values())
 
+    def similar_file(self, history: RowHistory, min_count: int) -> _Similar | None:
+        """Return the first file that has given exact sums and is similar to this study's, unless that has itself."""
+        files = history.summed_files()
+        findings = []
+        for name, entries in files.items():
+            comparison = RowSetComparison(history.snapshot(name), self.snapshot)
+            if comparison.is_unchanged:
+                return None
+            # Unrelated files can have nearly the same size, and one record can serve several of them.
+            is_in_same_place = any(entry.definition == self.file.definition for entry in entries)
+            is_related = is_in_same_place or comparison.shares_most_rows
+            if is_related and (difference := comparison.small_file_difference(min_count)):
+                earlier = RecordedSet.of_file(entries[0].study, "", name, bitmap="")
+                findings.append(_Similar(self.file, earlier, difference))
+        return next(iter(findings), None)
+
     def _sets_to_compare(
         self, sets: Sequence[RecordedSet], history: RowHistory
     ) -> Iterator[tuple[RowSetComparison, RecordedSet, RowSet, Sequence[RecordedSet]]]:
@@ -147,7 +177,8 @@ class _Study:
             yield comparison, other, self.rows[other], sets[index + 1 :]
 
         # Sets that several studies have used are compared once, and each snapshot is loaded once.
-        distinct = {replace(recorded, study="", run="", analysis=""): recorded for recorded in history.sets}
+        earlier = (recorded for recorded in history.sets if recorded.analysis != FILE)
+        distinct = {replace(recorded, study="", run="", analysis=""): recorded for recorded in earlier}
         for snapshot_name, others in groupby(sorted(distinct.values(), key=_snapshot_of), _snapshot_of):
             snapshot = history.snapshot(snapshot_name)
             comparison = RowSetComparison(snapshot, self.snapshot)
@@ -158,15 +189,24 @@ class _Study:
 class SimilarRows:
     """Checks whether analyses use nearly the same rows, and then warns the site's steward or refuses them.
 
-    Without a `record`, only the analyses of this study are compared. The methods block, and raise PolicyError and
-    FatalError.
+    Without a `record`, only the analyses of this study are compared. `file_record` keeps the files that have given
+    exact sums, which a site does also without a policy. The methods block, and raise PolicyError and FatalError.
     """
 
     def __init__(
-        self, terms: Terms, rules: SiteRules, record: Record | None, ledger: Ledger, log: ContextLogger
+        self,
+        terms: Terms,
+        rules: SiteRules,
+        record: Record | None,
+        ledger: Ledger,
+        log: ContextLogger,
+        file_record: Record | None = None,
     ) -> None:
         self._terms = terms
         self._record = record
+        has_noise = terms.private_statistics and rules.trusts_noise(terms.differential_privacy)
+        self._file_record = None if has_noise else file_record
+        self._refuses_files = rules.refuses_similar_files
         self._ledger = ledger
         self._log = log
         self._refuses = rules.policy.spec.refuses_similar_rows
@@ -199,19 +239,48 @@ class SimilarRows:
             self._with_history(lambda history: self._admit(history, used, analysis))
             self._judged.add(analysis)
 
-    def preview(self, used: UsedRows) -> tuple[str, list[str]]:
-        """Return the study's name for `rowSetExceptions`, and a message for each similar set that `admit` refuses or,
-        if the policy does not refuse any, warns of.
+    def admit_file(self, used: UsedRows, *, is_census: bool = False) -> None:
+        """Check the site's whole file against those that have given exact sums, and record it.
+
+        Call this before `admit`, and before an answer about statistics or analyses is sent. The census does not record
+        the file, so that the site can still correct it if the study ends there.
+        """
+        if self._file_record is None or FILE in self._judged:
+            return
+        try:
+            with RowHistory.locked(self._file_record) as history:
+                self._admit_file(history, used, is_census=is_census)
+        except RecordError as error:
+            if self._refuses_files:
+                raise FatalError(
+                    ExitCode.SETTINGS,
+                    f"the site's file cannot be compared with earlier ones: {error}. METISFL_BUDGET_DIR sets the "
+                    "folder of the data set's record",
+                ) from error
+            self._log.warning("%s. The file of this study is not recorded, nor compared with earlier ones", error)
+            self._file_record = None
+        if not is_census:
+            self._judged.add(FILE)
+
+    def preview(self, used: UsedRows) -> Findings:
+        """Return what `admit_file` and `admit` would find.
 
         This method needs a record, but stores no rows in it. Raises RecordError.
         """
         assert self._record is not None
         with RowHistory.locked(self._record) as history:
-            study = _Study(self._terms, used, history.key)
-            if self._refuses and study.exception in self._exceptions:
-                return study.exception, []
-            similar = study.similar(study.unrecorded(history, None), history, self._min_count)
-        return study.exception, [str(finding) for finding in similar]
+            study = self._study_in(history, used)
+            file = study.similar_file(history, self._min_count) if self._file_record else None
+            sets = study.similar(study.unrecorded(history, None), history, self._min_count)
+
+        refused: list[str] = []
+        answered: list[str] = []
+        for similar, refuses in (([file] if file else [], self._refuses_files), (sets, self._refuses)):
+            if not refuses:
+                answered += map(str, similar)
+            elif study.exception not in self._exceptions:
+                refused += map(str, similar)
+        return Findings(study.exception, refused, answered)
 
     def repeat_notices(self, analysis: str | None) -> None:
         """Repeat the notices of an aggregator's learners. The aggregator has no rows to judge, but the steward reads
@@ -229,12 +298,41 @@ class SimilarRows:
                 plural(history.earlier_sums, "answer"),
             )
 
-    def _admit(self, history: RowHistory, used: UsedRows, analysis: str | None) -> None:
-        """Raise PolicyError for similar rows that the policy refuses. Otherwise, report them and record the sets."""
+    def _study_in(self, history: RowHistory, used: UsedRows) -> _Study:
         if self._study is None or self._study.key != history.key:
             self._study = _Study(self._terms, used, history.key)
-        study = self._study
+        return self._study
 
+    def _admit_file(self, history: RowHistory, used: UsedRows, *, is_census: bool) -> None:
+        """Raise PolicyError for a similar file that the site refuses. Otherwise, report it and record the file."""
+        study = self._study_in(history, used)
+        similar = study.similar_file(history, self._min_count)
+        if similar and self._refuses_files and study.exception not in self._exceptions:
+            remedy = f"add {study.exception} to the policy's rowSetExceptions"
+            if not self._refuses:
+                remedy = f"use `metisfl join --allow-similar-rows`, or {remedy}"
+            self._report_similar(history, [similar], "refused", f". To allow it, {remedy}")
+            history.save()
+            # The controller reads this, so it names neither the difference nor the other study.
+            raise PolicyError(
+                "rowSets",
+                f"the site's rows are similar to those of an earlier study: they differ by fewer than "
+                f"{self._min_count} persons, whose values the two results would show. Use the earlier file, or wait "
+                f"until more have changed. To allow it, the site's steward can {remedy}",
+            )
+        if is_census:
+            return
+
+        if similar:
+            self._report_similar(history, [similar], "allowed" if self._refuses_files else "answered", "")
+        _, bitmap = history.store(study.snapshot, np.ones(len(study.snapshot.ids), np.bool_))
+        if (entry := replace(study.file, bitmap=bitmap)) not in history.sets:
+            history.sets.append(entry)
+            history.save()
+
+    def _admit(self, history: RowHistory, used: UsedRows, analysis: str | None) -> None:
+        """Raise PolicyError for similar rows that the policy refuses. Otherwise, report them and record the sets."""
+        study = self._study_in(history, used)
         sets = study.unrecorded(history, analysis)
         similar = study.similar(sets, history, self._min_count)
         if similar and self._refuses and study.exception not in self._exceptions:
@@ -334,13 +432,13 @@ def _in_words(recorded: RecordedSet) -> str:
     place = f"{_subject(recorded.analysis)} of study {recorded.study}"
     if truth := re.fullmatch(r"('.*') \((true|false|negative|positive)\)( again)*", recorded.condition, re.DOTALL):
         return f"for which {truth[1]} is {truth[2]} in {place}"
-    column = f"column {recorded.columns[0]} in " if recorded.is_part else ""
+    column = f"column {recorded.columns[0]} in " if recorded.is_part and recorded.columns else ""
     condition = f"the condition {recorded.condition} in " if recorded.condition else ""
     return f"of {column}{condition}{place}"
 
 
 def _subject(analysis: str) -> str:
-    return TABLE if analysis == TABLE else f"analysis {analysis}"
+    return analysis if analysis in (TABLE, FILE) else f"analysis {analysis}"
 
 
 def _snapshot_of(recorded: RecordedSet) -> str:

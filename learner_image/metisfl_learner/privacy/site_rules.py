@@ -35,6 +35,9 @@ class SiteRules:
     metric_details: bool
     """Whether the counts behind pooled metrics may leave without masks."""
 
+    model_statistics: bool
+    """Whether the initial model may have statistics of the site's own examples, such as the means of a scaler."""
+
     intervals: bool
     """Whether the sums behind the intervals of a result may leave."""
 
@@ -65,6 +68,9 @@ class SiteRules:
 
     min_row_difference: int
     """Two sets of rows are similar if they differ by fewer persons than this, or than the study's `table.minCount`."""
+
+    refuses_similar_files: bool
+    """Whether exact sums are refused if the site's file is similar to one that has given some before."""
 
     pools_below: int
     """In a category with `other`, the values of fewer persons than this count as `other`. With 0, none do."""
@@ -105,12 +111,15 @@ def _without_policy(site: SiteSettings, terms: Terms | None) -> SiteRules:
     # Release 0.11.0 had no language models, so only its studies of tables can go on without a person.
     is_earlier_table = bool(terms and terms.table) and not site.earlier_studies.until_0_11.isdisjoint(uids)
     floors = FLOORS if has_floors else NO_FLOORS
+    # A site's aggregator sees neither rows nor what a model has of them, so the learners behind it check that.
+    guards_rows = has_floors or site.is_group_member or site.is_behind_aggregator
     return SiteRules(
         policy=PolicyRules(NoPolicy(), site.own_parameters, reserves_table_options=False),
         has_floors=has_floors,
         floors=floors,
         plain_updates=site.allows_plain_updates or not has_floors,
         metric_details=site.allows_metric_details or not has_floors,
+        model_statistics=site.allows_model_statistics or not guards_rows,
         intervals=not site.is_external,
         fine_tuning=not has_floors,
         language_models=not is_link,
@@ -121,7 +130,8 @@ def _without_policy(site: SiteSettings, terms: Terms | None) -> SiteRules:
         share_sums=site.share_sums,
         hides_sizes=False,
         min_count=floors.min_count,
-        min_row_difference=1,
+        min_row_difference=MIN_COUNT if guards_rows else 1,
+        refuses_similar_files=guards_rows and not site.allows_similar_rows,
         # A site's aggregator sees no rows, so the learners that it has started pool their rare values.
         pools_below=MIN_COUNT if has_floors or site.is_group_member else 0,
         checks_other_values=has_floors,
@@ -146,6 +156,7 @@ def _with_policy(site: SiteSettings, whole_policy: PolicySpec, defaults: SiteRul
         floors=floors,
         plain_updates=_stated_or(policy.plain_updates, defaults.plain_updates),
         metric_details=_stated_or(policy.metric_details, defaults.metric_details),
+        model_statistics=_stated_or(whole_policy.model_statistics, defaults.model_statistics),
         intervals=bool(policy.intervals),
         fine_tuning=table.fine_tuning or defaults.fine_tuning,
         language_models=policy.language_models or defaults.language_models,
@@ -158,6 +169,8 @@ def _with_policy(site: SiteSettings, whole_policy: PolicySpec, defaults: SiteRul
         min_count=table.min_count or floors.min_count,
         # Without a minimum of the site's own, a study could switch the comparison off with its `table.minCount`.
         min_row_difference=table.min_count or MIN_COUNT,
+        refuses_similar_files=policy.row_sets != "Warn"
+        and (policy.refuses_similar_rows or defaults.refuses_similar_files),
         pools_below=0 if table.other_values else max(1, _stated_or(table.min_count, defaults.pools_below)),
         checks_other_values=not table.other_values,
         counts_statistics=True,

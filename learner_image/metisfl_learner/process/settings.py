@@ -59,6 +59,12 @@ class Settings:
     allows_metric_details: bool = False
     """See `SiteSettings.allows_metric_details`."""
 
+    allows_model_statistics: bool = False
+    """See `SiteSettings.allows_model_statistics`."""
+
+    allows_similar_rows: bool = False
+    """See `SiteSettings.allows_similar_rows`."""
+
     accept: frozenset[str] = frozenset()
     """The faults that this site accepts."""
 
@@ -89,6 +95,9 @@ class Settings:
 
     group_member: bool = False
     """Whether the site's own aggregator is between this learner and the federation."""
+
+    group_masked: bool = False
+    """See `SiteSettings.is_group_masked`."""
 
     behind_aggregator: bool = False
     """Whether the controller is that of the site's own aggregator, on another machine."""
@@ -169,6 +178,8 @@ class Settings:
             share_errors=reader.flag(Variable.SHARE_ERRORS),
             allows_plain_updates=reader.flag(Variable.ALLOW_PLAIN_UPDATES),
             allows_metric_details=reader.flag(Variable.ALLOW_METRIC_DETAILS),
+            allows_model_statistics=reader.flag(Variable.ALLOW_MODEL_STATISTICS),
+            allows_similar_rows=reader.flag(Variable.ALLOW_SIMILAR_ROWS),
             accept=reader.parsed(Variable.ACCEPT, frozenset(), _faults, "names of faults, separated by commas"),
             share_metrics=reader.flag(Variable.SHARE_METRICS, default=True),
             share_sums=reader.flag(Variable.SHARE_SUMS, default=True),
@@ -180,6 +191,7 @@ class Settings:
             confinement=reader.text(Variable.CONFINEMENT),
             relay=reader.path(Variable.RELAY),
             group_member=reader.flag(Variable.GROUP_MEMBER),
+            group_masked=reader.flag(Variable.GROUP_MASKED),
             behind_aggregator=reader.flag(Variable.BEHIND_AGGREGATOR),
             fingerprints_dir=reader.path(Variable.FINGERPRINTS_DIR),
             row_hashes_dir=reader.path(Variable.ROW_HASHES_DIR),

@@ -50,9 +50,12 @@ def site_gate(settings: Settings) -> Gate:
         # The bundle of an approved offer is the coordinator's, whatever it says.
         is_behind_aggregator=settings.behind_aggregator and approval is None,
         is_group_member=settings.group_member,
+        is_group_masked=settings.group_masked,
         earlier_studies=earlier_studies,
         allows_plain_updates=settings.allows_plain_updates,
         allows_metric_details=settings.allows_metric_details,
+        allows_model_statistics=settings.allows_model_statistics,
+        allows_similar_rows=settings.allows_similar_rows,
         share_metrics=settings.share_metrics,
         share_sums=settings.share_sums,
         share_errors=settings.share_errors,
@@ -65,6 +68,7 @@ def site_gate(settings: Settings) -> Gate:
         # The aggregator counts the tasks of its group.
         record=SiteRecord() if settings.group_member else record,
         row_record=record.record,
+        file_record=_file_record(settings, policy) if is_external or settings.group_member else record.record,
         approval=approval,
         state_dir=settings.state_dir,
     )
@@ -119,6 +123,12 @@ def _open_record(settings: Settings, policy: PolicySpec | None) -> SiteRecord:
             raise FatalError(ExitCode.SETTINGS, problem) from error
         logs.logger(__name__).warning("%s. This policy has no limit that needs it, so the learner continues", problem)
         return SiteRecord()
+
+
+def _file_record(settings: Settings, policy: PolicySpec | None) -> Record | None:
+    """Return the record in which a site keeps the files that have given exact sums, with or without a policy."""
+    folder = settings.budget_dir or (settings.state_dir and settings.state_dir / "budgets")
+    return Record(folder, policy.dataset if policy else None) if folder else None
 
 
 def _site_budget(settings: Settings, policy: PolicySpec | None, record: SiteRecord) -> SiteBudget | None:

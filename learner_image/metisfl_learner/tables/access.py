@@ -110,6 +110,9 @@ class TableAccess:
     The gate checks them against the policy.
     """
 
+    first_rows: UsedRows | None = None
+    """The rows of the first table, which the statistics cover. The gate compares them with those of earlier studies."""
+
     outputs: int = 0
     """The number of classes of the prepared table's target, or 1 for a number."""
 
@@ -178,7 +181,8 @@ class TableAccess:
         if self.evaluator:
             share = self.splitting.of_evaluator(share, source, evaluate_on, log)
         by_position = self.splitting.by_position and spec.person is None and spec.time is None
-        own_rows, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
+        partition = self._partition(rows, spec, part, log)
+        own_rows, excluded = self._own_rows(partition, spec, _path_of(source) if partition is rows else "", log)
         rule = spec
         if spec.copies_together and self.splitting.by_all_cells:
             log.info("table.copiesTogether has no effect here, because the site's policy has differentialPrivacy")
@@ -239,6 +243,7 @@ class TableAccess:
             reports_units=self.reports_units,
             split_key=self.split_key,
             splitting=self.splitting,
+            path=_path_of(file),
             group=self.group,
         )
         return AnalysedRows(settings, spec, rows, log, warn)
@@ -268,16 +273,15 @@ class TableAccess:
         """
         from metisfl.spec.derived import recipe_of
         from metisfl_reader.clipping import read_clipped
-        from metisfl_reader.digests import row_and_person_digests, row_digests
+        from metisfl_reader.digests import row_and_person_digests
         from metisfl_reader.reading import read_rows
 
         rows = self.kept.pop(self._key(source, options), None)
         if rows is None:
             recipe = recipe_of(spec)
-            digests = row_digests if recipe.is_plain and not self.analyses else row_and_person_digests
             by_declared = spec.copies_together and not (self.splitting.by_all_cells or self.analyses)
             only = [column.name for column in recipe.table.columns] if by_declared else []
-            identify = partial(digests, person=spec.person, only=only)
+            identify = partial(row_and_person_digests, person=spec.person, only=only)
             read: Callable[..., TableRows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
             rows = read(source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person])
         for reason, message, private in rows.warnings:
@@ -325,8 +329,9 @@ class TableAccess:
             raise ValueError("the first table that a learner reads must have training rows, for the statistics")
         if self._magnitudes_file is not None:
             record_magnitudes(self._magnitudes_file, self.splitting.uids[0], site.magnitudes())
-        used_rows = (lambda: self.used_rows[-1]) if self.used_rows else None
-        raise StatisticsNeeded(site, used_rows, varies=site.varies)
+        used_rows = self.first_rows
+        assert used_rows is not None
+        raise StatisticsNeeded(site, lambda: used_rows, varies=site.varies)
 
     def _prepare(self, spec: TableSpec, site: SiteRows, warn: Warn) -> Table:
         """Build the model's inputs with the given preparation or the statistics, and record their names."""
@@ -350,9 +355,13 @@ class TableAccess:
             self.on_prepared(table, preparation)
         return table
 
-    def _partition(self, rows: TableRows, part: TablePartition | None, log: ContextLogger) -> TableRows:
+    def _partition(
+        self, rows: TableRows, spec: TableSpec, part: TablePartition | None, log: ContextLogger
+    ) -> TableRows:
         """Return this learner's partition of the rows. With `join --divide-rows`, the site's group divides them
         instead."""
+        from metisfl.spec.derived import recipe_of
+
         if part is None:
             return rows
         index, count, note_rows = part
@@ -361,12 +370,12 @@ class TableAccess:
             return rows
         log.info("%s: other learners were given this table too; using partition %d of %d", rows.name, index + 1, count)
         assert rows.digests is not None
-        note_rows(rows.digests.ravel())
+        note_rows(rows.digests[-1] if recipe_of(spec).is_plain else rows.digests.ravel())
         return rows.partition(index, count)
 
-    def _own_rows(self, rows: TableRows, spec: TableSpec, log: ContextLogger) -> tuple[TableRows, list[int]]:
+    def _own_rows(self, rows: TableRows, spec: TableSpec, path: str, log: ContextLogger) -> tuple[TableRows, list[int]]:
         """Return this learner's share of the rows that meet `spec.where`, and how many of its rows each criterion has
-        excluded (`flow.counts`).
+        excluded (`flow.counts`). For `path`, see `UsedRows`.
         """
         from metisfl.sites.row_sets import TABLE, UsedRows
         from metisfl.spec.derived import recipe_of
@@ -374,25 +383,28 @@ class TableAccess:
         from metisfl_learner.tables.split import rows_by_date
         from metisfl_reader.derivation import Derivation
 
+        assert rows.digests is not None
+        used = UsedRows(rows.digests[0], None if spec.person is None else rows.digests[-1], {TABLE: []}, path=path)
+        rows = replace(rows, digests=rows.digests[-1])
         recipe = recipe_of(spec)
+        if not recipe.chooses_rows:
+            self.first_rows = self.first_rows or used
         if recipe.is_plain:
             return self._part_in_group(rows), []
 
         # Select rows in the whole file, because that is what the site's gate checks.
-        assert rows.digests is not None
-        row_digests = rows.digests[0]
-        rows = replace(rows, digests=rows.digests[-1])
         file_derivation = Derivation(rows, recipe, clips=self.clips)
         names = list(dict.fromkeys([*(column.name for column in spec.columns), *(spec.subgroups or ())]))
         file_derivation.require_rows()
         kept = file_derivation.selection.kept
         if recipe.chooses_rows:
-            person_digests = None if spec.person is None else rows.digests
             by_date = {text: side & kept for text, side in rows_by_date(rows, spec, self.split_key).items()}
             conditions = {TABLE: file_derivation.conditions(names, kept) | by_date}
-            sets = {TABLE: [kept]}
-            columns = {TABLE: names}
-            self.used_rows.append(UsedRows(row_digests, person_digests, sets, columns, {}, recipe.sources, conditions))
+            used = replace(
+                used, sets={TABLE: [kept]}, columns={TABLE: names}, sources=recipe.sources, conditions=conditions
+            )
+            self.used_rows.append(used)
+            self.first_rows = self.first_rows or used
         if self.clips:
             for problem in file_derivation.replaced(names):
                 log.warning("%s: %s; such values are clipped or filled", rows.name, problem)
@@ -470,6 +482,11 @@ class TableAccess:
             return
         if self.reports_units:
             warn_of_suspects(list(map(repr, suspects)), warn)
+
+
+def _path_of(source: Any) -> str:
+    """Return the absolute path of a table's file, or an empty string for a DataFrame."""
+    return str(Path(source).resolve()) if isinstance(source, str | PathLike) else ""
 
 
 def _why_one_sided(split: TableSplit, spec: TableSpec) -> str:

@@ -155,6 +155,8 @@ class AnalysisSettings:
     split_key: str = field(repr=False)
     splitting: Splitting
     group: GroupRows | None
+    path: str = ""
+    """See `UsedRows.path`."""
 
 
 class AnalysedRows:
@@ -239,9 +241,8 @@ class AnalysedRows:
         }
         conditions = {name: whole.conditions(analyses[name], used) for name, used in sets.items()}
         criteria = {name: set(whole.conditions(analysis, ())) for name, analysis in analyses.items()}
-        return UsedRows(
-            self._row_digests, self._person_digests, sets, columns, of_columns, self._sources, conditions, criteria
-        )
+        digests = self._row_digests, self._person_digests
+        return UsedRows(*digests, sets, columns, of_columns, self._sources, conditions, criteria, self._settings.path)
 
     def _answer_census(self, census: Census) -> Summands:
         if not census.objecting:  # That census comes later, so it does not show that the study is beginning.

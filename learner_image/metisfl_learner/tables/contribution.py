@@ -46,8 +46,8 @@ class StatisticsNeeded(BaseException):
         super().__init__("the federation's statistics are not known yet")
         self.contribution = contribution
         self.used_rows = used_rows
-        """Returns the rows that a site with expressions uses, or a site with analyses after its first answer. It may be
-        called from any thread."""
+        """Returns the rows that a site uses, with analyses only after its first answer. It may be called from any
+        thread."""
         self.varies = varies
         """See `SiteRows.varies`."""
         self.persons = persons

@@ -50,6 +50,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.model_statistics import UNFITTED
 from metisfl_learner.pooling import outcomes_of
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.script.job import ScriptRefusedError
@@ -356,15 +357,17 @@ def _create_baseline(
     )
 
 
-def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
-    """Return the learner's own initial weights, as version 0. Raises LearnerError."""
+def initialise(prepared: PreparedLearner, task: pb.Task, unfitted: Sequence[str] = ()) -> Result:
+    """Return the learner's own initial weights as version 0, without the values of the tensors that are named in
+    `unfitted`. Raises LearnerError."""
     is_for_controller = task.kind == pb.TASK_KIND_INITIALISE  # `metisfl check` may try the code with any weights.
     if prepared.learner.needs_initial_model and is_for_controller:
         raise checks.LearnerError("this learner needs pretrained weights; name their file in spec.initialModel")
     if not prepared.learner.has_untrained_weights:
         raise checks.DivergedError("this learner only has trained weights, which it does not send as an initial model")
     weights = prepared.untrained or _call("initial_weights()", prepared.learner.initial_weights)
-    model = prepared.pack("initial_weights()", weights)
+    placeholders = {name: np.full_like(weights[name], UNFITTED) for name in unfitted}
+    model = prepared.pack("initial_weights()", {**weights, **placeholders} if unfitted else weights)
 
     _, unsent = prepared.description.unsent.agreed(prepared.description.layout, without_ties=prepared.without_ties)
     frozen_content = None

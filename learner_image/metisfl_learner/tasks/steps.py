@@ -100,7 +100,11 @@ class TaskSteps:
     def initialise(self) -> Result:
         """Return the learner's own initial weights, as version 0."""
         self.log.info("creating the initial model")
-        return execution.initialise(self.prepared, self.task)
+        statistics = self.prepared.learner._model_statistics
+        # A learner that must leave version 0 to another one needs no consent.
+        is_sent = self.prepared.learner.has_untrained_weights
+        unfitted = self.gate.release_model_statistics(statistics) if statistics and is_sent else ()
+        return execution.initialise(self.prepared, self.task, unfitted)
 
     def evaluate(self, model: Buffer) -> pb.Evaluation:
         """Evaluate a version of the model, and return those of its metrics that may be sent."""

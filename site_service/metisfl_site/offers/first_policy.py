@@ -19,6 +19,7 @@ POLICY = f"""\
 # ---- Training
 gradientSteps: true  # An update may be the gradient of all rows. New projects for tables and images need this.
 sendInitialModel: true  # The site may supply the untrained model.
+# modelStatistics: true  # That model may show statistics of this site's rows, such as the first centres of k-means.
 merge: true  # In a swarm, the site may read and merge the others' updates.
 # minExamples: {MIN_EXAMPLES}  # The fewest examples behind any answer. The floor covers only unprotected ones.
 # minBatchSize: 16  # The fewest examples in one step.
@@ -58,7 +59,8 @@ analyses: []  # The types that may run: Table, Glm, Cox, KaplanMeier, BoostedTre
 # regressionDetails: Masked  # Allow further sums of a regression, which can cover a single row.
 # minTimeStep: "30"  # The shortest step of a survival curve, in the unit of its time.
 # rowSets: Distinct  # Refuse an analysis whose rows differ by a few from an earlier one's. Warn only tells you.
-# rowSetExceptions: []  # Studies that Distinct does not refuse, as their refusals name them.
+# ---- Without this field, a study is refused if the whole file differs by a few persons from an earlier study's.
+# rowSetExceptions: []  # Studies that rowSets does not refuse, as their refusals name them.
 showOwnSums: false  # true lets results show groups that too few sites have for masks to hide them.
 
 # ---- Code

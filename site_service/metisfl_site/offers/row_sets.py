@@ -31,7 +31,7 @@ class Preview(NamedTuple):
     refused: Sequence[str] = ()
     doubt: str = ""
     similar_rows: Sequence[str] = ()
-    """What `rowSets: Warn` would warn of. This quotes no cell of the table."""
+    """What `rowSets` would only warn of. This quotes no cell of the table."""
 
     table_warnings: Sequence[str] = ()
     """These can quote cells."""
@@ -51,7 +51,8 @@ def preview(folder: SiteFolder, site: Site, offer: Offer) -> Preview:
     terms = offer.terms
     if terms.table is None:
         return Preview()
-    may_refuse = can_be_refused(site, terms)
+    # Only a policy that refuses similar analyses does that so often that a doubt is worth a warning.
+    may_refuse = site.spec.policy(terms.dataset).refuses_similar_rows and _has_row_sets(terms)
     if any(analysis.entrypoint for analysis in terms.analyses or ()):
         return Preview(doubt=f"{_UNKNOWN}, because its own code chooses rows" if may_refuse else "")
     parameters = folder.parameters(site.spec.datasets[terms.dataset])
@@ -65,16 +66,17 @@ def preview(folder: SiteFolder, site: Site, offer: Offer) -> Preview:
                 "parameters": {**terms.parameters, **parameters},
                 "records": str(record_of(folder, site, terms.dataset).folder),
             }
-            exception, similar, warnings = read_in_child("site_row_sets", question, _UNKNOWN)
+            exception, refused, answered, warnings = read_in_child("site_row_sets", question, _UNKNOWN)
     except OfferError, OSError:
         return Preview(doubt=f"{_UNKNOWN}, because the table or the record cannot be read" if may_refuse else "")
-    if may_refuse:
-        return Preview(exception, refused=similar, table_warnings=warnings)
-    return Preview(similar_rows=similar, table_warnings=warnings)
+    return Preview(exception, refused=refused, similar_rows=answered, table_warnings=warnings)
 
 
 def can_be_refused(site: Site, terms: StudyTerms) -> bool:
-    return site.spec.policy(terms.dataset).refuses_similar_rows and _has_row_sets(terms)
+    """Return whether `rowSets` can refuse the study, for the site's file or for the rows that the study chooses."""
+    policy = site.spec.policy(terms.dataset)
+    sums_file = bool(terms.analyses) or terms.has_statistics
+    return (sums_file and policy.row_sets != "Warn") or (policy.refuses_similar_rows and _has_row_sets(terms))
 
 
 def allow(folder: SiteFolder, offer: Offer, exception: str) -> None:

@@ -240,7 +240,7 @@ def test_an_analysis_adds_its_rows_to_the_record(consortium):
     group.federation = lambda study, original=group.federation, **_: _without_rounds(original(study, **federation))
     assert group.started().wait(HANG_SECONDS) == 0, group.logs()
     record = Record(group.root / "site-a-home" / "metisfl" / "budgets", "values")
-    assert [each.analysis for each in RowHistory.read(record).sets] == ["first"]
+    assert [each.analysis for each in RowHistory.read(record).sets] == ["the file", "first"]
     assert record.counts()["sums"] == len(group.ledger("site-a", "one", "analysis")) > 0
 
 

@@ -159,6 +159,6 @@ async def test_the_rows_of_a_new_study_are_compared_with_the_stored_row_sets(tmp
     if removed:
         assert status == AGAINST_POLICY
         # If today's digests of rows were not the stored ones, the site would say that they "may differ by only".
-        assert re.search(r"differ by 2 persons from those of analysis \w+ of study trial", notices[0])
+        assert re.search(r"differ by 2 persons from those of the file of study trial", notices[0])
     else:
         assert (status, notices) == (0, [])

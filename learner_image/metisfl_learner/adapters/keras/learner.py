@@ -20,7 +20,7 @@ from metisfl_learner.adapters.keras.names import input_names
 from metisfl_learner.adapters.keras.optimizer_state import OptimizerState, inner_optimizer
 from metisfl_learner.adapters.keras.pooling import pooled_sums
 from metisfl_learner.adapters.keras.token_loss import mean_over_tokens
-from metisfl_learner.adapters.keras.weights import load_weights, named_variables, weights_of
+from metisfl_learner.adapters.keras.weights import load_weights, named_variables, statistics_in, weights_of
 from metisfl_learner.adapters.keras.widening import widen
 from metisfl_learner.checks.ignored_settings import check_setting, warn_of_ignored
 from metisfl_learner.checks.training_checks import check_steps, note_widening
@@ -128,6 +128,7 @@ class KerasLearner(Learner):
         trainable_ids = {id(variable) for variable in model.trainable_variables}
         variables = named_variables(model)
         self.not_trainable = [name for name, variable in variables.items() if id(variable) not in trainable_ids]
+        self._model_statistics = statistics_in(model)
 
     def initial_weights(self) -> Weights:
         return weights_of(self.model)

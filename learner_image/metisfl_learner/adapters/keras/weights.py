@@ -10,6 +10,7 @@ from metisfl.wire.layout import numpy_dtype
 from metisfl_learner.adapters.keras.names import check_vocabulary
 from metisfl_learner.adapters.keras.widening import widen
 from metisfl_learner.learner import Array, Weights
+from metisfl_learner.model_statistics import ModelStatistics, can_be_unfitted, is_unfitted
 
 
 def array_of(variable: Any) -> Array:
@@ -43,11 +44,16 @@ def load_weights(model: keras.Model, weights: Weights) -> None:
 
     widen(model, [variable for name, variable in variables.items() if np.asarray(weights[name]).dtype == np.float32])
 
+    # Until the first round has averaged the statistics of Normalization, each learner keeps its own.
+    for name in _adapted_variables(model):
+        if is_unfitted(np.asarray(weights[name])):
+            del variables[name]
+
     # Training follows an evaluation of the same weights, and comparing them is faster than assigning them again.
     if all(np.array_equal(array_of(variable), weights[name]) for name, variable in variables.items()):
         return
 
-    normalizations = [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
+    normalizations = _normalizations(model)
     statistics_before = _weight_bytes(normalizations)
     for name, variable in variables.items():
         variable.assign(np.array(weights[name]))
@@ -56,6 +62,27 @@ def load_weights(model: keras.Model, weights: Weights) -> None:
         for layer in normalizations:
             layer.finalize_state()
         model.train_function = model.test_function = model.predict_function = None
+
+
+def statistics_in(model: keras.Model) -> ModelStatistics | None:
+    """Return the means and variances that `adapt` has given to the model's Normalization layers; None without any."""
+    arrays = {name: array_of(variable) for name, variable in _adapted_variables(model).items()}
+    # Before `adapt`, each mean is 0 and each variance 1.
+    if all((array == 0).all() or (array == 1).all() for array in arrays.values()):
+        return None
+    is_averaged = all(map(can_be_unfitted, arrays.values()))
+    return ModelStatistics("the means and variances of a Normalization layer", list(arrays) if is_averaged else ())
+
+
+def _normalizations(model: keras.Model) -> list[Any]:
+    return [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
+
+
+def _adapted_variables(model: keras.Model) -> dict[str, Any]:
+    """Return the variables that `adapt` of a Normalization layer sets. A layer with given values has none."""
+    layers = [layer for layer in _normalizations(model) if layer.weights]
+    ids = {id(variable) for layer in layers for variable in (layer.adapt_mean, layer.adapt_variance)}
+    return {name: variable for name, variable in named_variables(model).items() if id(variable) in ids} if ids else {}
 
 
 def _weight_bytes(layers: list[Any]) -> list[bytes]:

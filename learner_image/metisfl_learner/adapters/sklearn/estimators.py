@@ -6,7 +6,7 @@ instead of means, so that averaging gives every example the same weight, whichev
 """
 
 import warnings
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Any
 
 import numpy as np
@@ -17,6 +17,7 @@ from sklearn.utils.validation import check_is_fitted
 
 from metisfl_learner.adapters.sklearn import first_statistics, scalers
 from metisfl_learner.learner import Array, Weights
+from metisfl_learner.model_statistics import ModelStatistics, can_be_unfitted, is_unfitted
 
 _WEIGHTS = ("coef_", "coefs_", "class_count_", "_counts")
 """The attributes that hold weights. Every estimator that can be averaged has one of them."""
@@ -89,13 +90,39 @@ def prepare(model: Any, x: Any, y: Any, classes: Array | None) -> Any:
     return Pipeline([*steps, (name, _untrained(estimator, as_rows(x), y, classes))])
 
 
-def starts_from_data(model: Any) -> bool:
-    """Return whether `prepare` puts statistics of the examples into the arrays of this estimator or pipeline."""
-    *transformers, estimator = (step for _, step in _steps(model))
-    draws_centres = (
-        counts(estimator) and hasattr(estimator, "init") and not first_statistics.has_given_centres(estimator)
+def statistics_in(model: Any, prepared: Any, sizes: Container[int]) -> ModelStatistics | None:
+    """Return the statistics of examples that `prepared`, the result of `prepare(model)`, has; None without any.
+
+    A scaler that the user has fitted is known to have the site's examples if their number is one of its `sizes`.
+    """
+    *transformers, (_, estimator) = _steps(model)
+    if counts(estimator) and hasattr(estimator, "init") and not first_statistics.has_given_centres(estimator):
+        return ModelStatistics("the first centres of k-means")
+    steps = {prefix: step for prefix, step in transformers if scalers.has_statistics(step)}
+    arrays = {name: array for name, array in read(prepared).items() if name.startswith(tuple(steps))}
+    if not arrays:
+        return None
+    # A counting estimator would never forget a round in which each site has scaled in its own way.
+    is_averaged = (
+        not counts(estimator)
+        and all(map(scalers.can_be_averaged, steps.values()))
+        and all(map(can_be_unfitted, arrays.values()))
     )
-    return draws_centres or not all(map(_is_fitted, transformers))
+    return ModelStatistics(
+        "the values of the pipeline's scalers and imputers",
+        averaged=list(arrays) if is_averaged else (),
+        may_be_public=all(_is_fitted(step) and _examples_seen(step) not in sizes for step in steps.values()),
+    )
+
+
+def scaler_summands(model: Any, received: Weights) -> Weights:
+    """Return the arrays that replace those of `read` in an update, for the scalers that were `received` unfitted."""
+    summands = {}
+    for prefix, step in _steps(model)[:-1]:
+        name = f"{prefix}scale_"
+        if (summand := scalers.summand_of_scale(step)) is not None and is_unfitted(received[name]):
+            summands[name] = summand
+    return summands
 
 
 def read(model: Any) -> dict[str, Array]:
@@ -116,13 +143,14 @@ def read(model: Any) -> dict[str, Array]:
 
 def write(model: Any, weights: Weights) -> None:
     """Replace the arrays of a prepared model by those that `read` returned for another one like it. Raises
-    ValueError if one is missing or has another shape."""
+    ValueError if one is missing or has another shape. A scaler that is not fitted yet keeps its own arrays."""
     for prefix, step in _steps(model):
         for name, holder, key in _array_locations(step):
             value = _checked_array(weights, f"{prefix}{name}", holder[key])
             # Classes that are floats travel with the other arrays, and their mean is not exact.
-            if name != "classes_":
+            if name != "classes_" and not is_unfitted(np.asarray(value)):
                 _replace(holder, key, value)
+        scalers.complete(step)
         _write_means(step, weights, prefix)
         if hasattr(step, "class_count_"):
             # Computes what follows from the counts. The example's weight is too small to change them.
@@ -245,6 +273,12 @@ def _is_fitted(transformer: Any) -> bool:
     except NotFittedError:
         return False
     return True
+
+
+def _examples_seen(scaler: Any) -> int | None:
+    """Return the number of examples to which a scaler was fitted; None if it does not say."""
+    # With missing values, it has a number for each column.
+    return int(np.max(scaler.n_samples_seen_)) if hasattr(scaler, "n_samples_seen_") else None
 
 
 def _fitted_transformer(name: str, transformer: Any, x: Any) -> Any:

@@ -69,10 +69,11 @@ class SklearnLearner(Learner):
     MLPClassifier), linear models that have `warm_start` (such as LogisticRegression), naive Bayes, and MiniBatchKMeans.
     The estimator trains with the hyperparameters that you gave it, including its learning rate. For a classifier,
     `classes` must list the classes of all sites, including classes that do not occur in this learner's data. The fitted
-    statistics of a pipeline's scalers, such as the means of a StandardScaler, are sent as part of the model. All sites
-    therefore scale their data with the statistics of the learner that provided the initial model. To report your own
-    metrics, override `measure`. The controller checks that all sites have the same table columns and classes, and that
-    their fitted transformers have the same categories and vocabularies (see `Learner.input_names`).
+    statistics of a pipeline's scalers, such as the means of a StandardScaler, are sent as part of the model. With
+    masks, the first round fits them to the examples of all sites. Otherwise, all sites scale their data with the
+    statistics of the learner that provided the initial model. To report your own metrics, override `measure`. The
+    controller checks that all sites have the same table columns and classes, and that their fitted transformers have
+    the same categories and vocabularies (see `Learner.input_names`).
 
     `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as `["f1"]`
     or `["rmse"]`. With two classes, the positive class is the one that sorts last.
@@ -150,8 +151,10 @@ class SklearnLearner(Learner):
         self.not_trainable = [name for name in self.initial_weights() if name not in trainable]
         self._transformed: dict[str, _Transformed] = {}
 
+        sizes = (self.train_examples, self.train_examples + self.test_examples)
+        self._model_statistics = statistics = estimators.statistics_in(estimator, self._model, sizes)
         has_too_few_rows = not context.evaluator and self.train_examples < MIN_EXAMPLES
-        if has_too_few_rows and estimators.starts_from_data(estimator):
+        if has_too_few_rows and statistics is not None and not statistics.may_be_public:
             self.has_untrained_weights = False
             context.logger.warning(
                 "statistics of fewer than %d examples would disclose them, so another site must make version 0",
@@ -182,7 +185,8 @@ class SklearnLearner(Learner):
         # For a counting estimator, the rows are weighted so that together they count as `mass` examples.
         mass = float(weights.get(_MASS, self.train_examples))
         steps = self._fit(estimator, x, y, task, weight=mass / self.train_examples)
-        return TrainingResult(self._weights(model, mass), self.train_examples, batches=steps)
+        trained = {**self._weights(model, mass), **estimators.scaler_summands(model, weights)}
+        return TrainingResult(trained, self.train_examples, batches=steps)
 
     def evaluate(self, weights: Weights) -> Evaluation:
         model, x, y = self._load(weights, "test")

@@ -1,4 +1,8 @@
-"""Handles a pipeline's scalers, which are fitted at one site and sent with the model so that all sites use them."""
+"""Handles a pipeline's scalers, which are sent with the model so that all sites use the same ones.
+
+With masks, the first round averages the sites' own scalers (`metisfl_learner.model_statistics`). The mean of their
+`scale_` would not fit the other arrays, so `summand_of_scale` takes its place, and `complete` derives it again.
+"""
 
 import copy
 from typing import Any
@@ -8,6 +12,7 @@ from sklearn.base import clone
 from sklearn.impute import SimpleImputer
 from sklearn.preprocessing import MaxAbsScaler, MinMaxScaler, RobustScaler, StandardScaler
 
+from metisfl.secure_aggregation.fixed_point import LARGEST
 from metisfl_learner.learner import Array
 
 SCALERS = (MaxAbsScaler, MinMaxScaler, RobustScaler, StandardScaler, SimpleImputer)
@@ -15,6 +20,9 @@ SCALERS = (MaxAbsScaler, MinMaxScaler, RobustScaler, StandardScaler, SimpleImput
 
 TOO_LARGE = 10
 """A scaler does not fit a column if its results are this many times larger than those of one fitted to the column."""
+
+_ROUNDING = 1e-12
+"""The share of a squared mean below which a variance is only an error of rounding."""
 
 _GRID = 8
 """The coarseness of a scaler's rounded bounds: a column's range is divided into between this many and twice as many
@@ -42,6 +50,46 @@ def fitted(scaler: Any, x: Any) -> Any:
     # The first fit has recorded the names of the columns, which the bounds do not have.
     vars(scaler).update(vars(clone(scaler).fit(bounds)))
     return scaler
+
+
+def has_statistics(scaler: Any) -> bool:
+    """Return whether the arrays of a fitted scaler describe examples."""
+    return getattr(scaler, "strategy", None) != "constant"
+
+
+def can_be_averaged(scaler: Any) -> bool:
+    """Return whether the mean of several sites' scalers is one of the same kind. A mean of modes may be no value."""
+    return getattr(scaler, "strategy", None) != "most_frequent"
+
+
+def summand_of_scale(scaler: Any) -> Array | None:
+    """Return what a site adds to the mean of all scalers in place of `scale_`; None if that is simply averaged.
+
+    It is never positive, unlike a real scale. For StandardScaler, it has the squared means, which give the variance
+    between the sites.
+    """
+    summand: Array | None = None
+    if isinstance(scaler, StandardScaler) and scaler.with_std:
+        # A column whose square cannot be masked only gets the variance within the sites.
+        summand = -np.minimum(scaler.mean_**2, LARGEST / 2)
+    elif isinstance(scaler, MinMaxScaler):
+        summand = np.zeros_like(scaler.scale_)
+    return summand
+
+
+def complete(scaler: Any) -> None:
+    """Derive `scale_` in place, if the scaler has the mean of the sites' `summand_of_scale` there."""
+    if summand_of_scale(scaler) is None or (scaler.scale_ > 0).all():
+        return
+    if isinstance(scaler, MinMaxScaler):
+        refitted = clone(scaler).fit(np.stack([scaler.data_min_, scaler.data_max_]))
+        scaler.scale_[...], scaler.min_[...] = refitted.scale_, refitted.min_
+        return
+    rounding = _ROUNDING * scaler.mean_**2
+    between_sites = -scaler.scale_ - scaler.mean_**2
+    scaler.var_ += np.where(between_sites > rounding, between_sites, 0)
+    is_constant = scaler.var_ <= _ROUNDING * rounding
+    scaler.scale_[...] = np.where(is_constant, 1, np.sqrt(scaler.var_))
 
 
 def unfitting_columns(transformers: Any, x: Any) -> list[str]:

@@ -6,7 +6,7 @@ Standard input: JSON with the arguments of `findings`. Standard output: its resu
 import json
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from metisfl.faults import Warn
@@ -17,7 +17,7 @@ from metisfl.sites.row_sets import UsedRows
 from metisfl.sites.settings import SiteSettings
 from metisfl.variables import LearnerVariable
 from metisfl_learner.privacy.ledger import Ledger
-from metisfl_learner.privacy.similar_rows import SimilarRows
+from metisfl_learner.privacy.similar_rows import Findings, SimilarRows
 from metisfl_learner.privacy.site_rules import resolve
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.splitting import Share
@@ -30,8 +30,10 @@ from metisfl_site.offers.conflicts import learner_terms
 _log = logger(__name__)
 
 
-def findings(policy: str, parameters: Mapping[str, str], records: str) -> tuple[str, list[str], list[str]]:
-    """Return the study's name for `rowSetExceptions`, the similar rows that it would use, and the table's warnings.
+def findings(
+    policy: str, parameters: Mapping[str, str], records: str
+) -> tuple[str, Sequence[str], Sequence[str], list[str]]:
+    """Return the fields of the study's `Findings`, followed by the table's warnings.
 
     `policy` is a `PolicyFile` with the study's terms, as JSON. `records` is the folder with the site's records.
     """
@@ -42,7 +44,8 @@ def findings(policy: str, parameters: Mapping[str, str], records: str) -> tuple[
     warnings: list[str] = []
     used = _used_rows(terms, file.spec, parameters, logged(warnings.append))
     rules = resolve(SiteSettings(file.spec, parameters, is_external=True))
-    similar = SimilarRows(terms, rules, record, Ledger(), _log).preview(used) if used else ("", [])
+    file_record = record if terms.analyses or file.approved.has_statistics else None
+    similar = SimilarRows(terms, rules, record, Ledger(), _log, file_record).preview(used) if used else Findings()
     return *similar, list(dict.fromkeys(warnings))
 
 
@@ -67,7 +70,8 @@ def _used_rows(terms: Terms, policy: PolicySpec, parameters: Mapping[str, str], 
         raise
     except ValueError:
         pass  # The site's own statistics do not suffice to prepare the rows, but those of the federation may.
-    return tables.used_rows[0] if tables.used_rows and not terms.private_metrics else None
+    has_rows_to_compare = tables.used_rows or terms.collects_statistics
+    return tables.first_rows if has_rows_to_compare and not terms.private_metrics else None
 
 
 if __name__ == "__main__":

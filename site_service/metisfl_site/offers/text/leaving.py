@@ -105,7 +105,8 @@ def _frozen(terms: StudyTerms, dataset: Dataset) -> _Lines:
 
 
 def _model(terms: StudyTerms, dataset: Dataset) -> _Lines:
-    yield from _initial(terms, dataset, "first model", "the weights before training")
+    with_statistics = " with any statistics of this site's rows in them" if dataset.policy.model_statistics else ""
+    yield from _initial(terms, dataset, "first model", f"the weights before training{with_statistics}")
     if terms.trains and terms.scheme is Scheme.SWARM:
         yield Plain("If this site is asked: the encrypted average of several sites' model updates.")
         yield row("merged", "the encrypted mean of several sites' updates, if this site is asked to merge")
