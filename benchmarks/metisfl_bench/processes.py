@@ -141,6 +141,7 @@ class Setup:
                 "transport": transport,
                 "security": {"tls": {"mode": "Auto" if self.tls else "Disabled"}},
                 "termination": {"maxRounds": self.rounds},
+                "accept": ["ModelNeverChanged"],  # The learners send the same numbers in every round.
                 "learnerGroups": [{"name": self.group, "replicas": self.learners}],
                 "controller": {name: value for name, value in controller.items() if value is not None},
                 **({"privacy": {"secureAggregation": {"type": "Masks"}}} if self.masked else {}),

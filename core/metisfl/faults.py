@@ -25,6 +25,13 @@ class Fault(StrEnum):
     MODEL_DIVERGED = "ModelDiverged"
     """The loss of the run's result is not finite, or more than twice the first loss. The run fails at its end, and
     keeps its versions. A repair needs a new run."""
+    LEARNER_ALWAYS_FAILED = "LearnerAlwaysFailed"
+    """A learner has failed in all of its training tasks, so the model lacks its examples. The run fails at its end, and
+    keeps its model. This does not apply with a lower quorumPercent or minLearners, a robust rule, or a selection of
+    some learners, nor to a site that was absent, has refused its task or has left. A repair needs a new run."""
+    MODEL_NEVER_CHANGED = "ModelNeverChanged"
+    """No round has changed the model, or no learner's training has ever changed a weight. The run fails at its end, and
+    keeps its model. A repair needs a new run."""
     SELECTION_METRIC_MISSING = "SelectionMetricMissing"
     """Learners report metrics, but not the one that spec.selection depends on. If this is accepted, the selection only
     uses their numbers of examples."""
@@ -44,7 +51,8 @@ class Fault(StrEnum):
     """An analysis has no estimates, for example because they are withheld. The other results are complete."""
     HELD_OUT_EXAMPLES_TRAINED = "HeldOutExamplesTrained"
     """A learner's held-out examples are also its training examples, or those of another learner of a local run, so the
-    metrics are too good. Or the initial model, or that of `metisfl evaluate`, was trained on rows that now score it."""
+    metrics are too good. Or the initial model, or that of `metisfl evaluate`, was trained on rows that now score it.
+    Or a learner has divided the same examples anew after a restart."""
     EXAMPLES_SHARED = "ExamplesShared"
     """Several learners of a local run train on the same examples, which therefore count several times."""
     CLASSES_DIFFER = "ClassesDiffer"
@@ -63,7 +71,8 @@ class Fault(StrEnum):
     after load_state_dict()."""
     PARAMETER_NOT_IN_STATE = "ParameterNotInState"
     """PyTorch: a trained tensor is missing from the model's state_dict(), as is a classifier inside the loss function.
-    It is neither federated nor kept as a personal layer. A repair needs a new run."""
+    It is neither federated nor kept as a personal layer. In a script, this applies to the tensors of the optimiser that
+    trains the model. A repair needs a new run."""
     FROZEN_TENSOR_CHANGED = "FrozenTensorChanged"
     """PyTorch: training has changed a frozen tensor. The change is not sent to the controller, so the reported metrics
     do not describe the final model. A repair needs a new run."""
@@ -102,6 +111,8 @@ class Fault(StrEnum):
         """Whether a continued run would keep the cause, in its weights, statistics, tensors or a fixed field."""
         return self in (
             Fault.MODEL_DIVERGED,
+            Fault.LEARNER_ALWAYS_FAILED,
+            Fault.MODEL_NEVER_CHANGED,
             Fault.UNITS_DIFFER,
             Fault.PARAMETER_NOT_IN_STATE,
             Fault.FROZEN_TENSOR_CHANGED,
@@ -110,6 +121,18 @@ class Fault(StrEnum):
 
 
 NAMES = frozenset(fault.value for fault in Fault)
+
+_WITHOUT_WARNING = frozenset(
+    {
+        Fault.APP_DIFFERS,
+        Fault.DATE_MOVED_BACK,
+        Fault.ESTIMATES_MISSING,
+        Fault.HELD_OUT_EXAMPLES_TRAINED,
+        Fault.TARGET_REPEATED,
+        Fault.TARGET_VALUES_DIFFER,
+    }
+)
+"""The faults that can occur without a warning of the run, for example because `metisfl new` finds them."""
 
 _NAME = rf"\b({'|'.join(Fault)})\b"
 
@@ -166,13 +189,17 @@ class RunFaults:
 
     @classmethod
     def of(cls, stopped_by: Fault | None, accept: Iterable[str] | None, warned: Iterable[str] = ()) -> RunFaults:
-        """Collect the faults from `spec.accept` and the reasons of warnings, which have those that sites accept."""
-        return cls(stopped_by, frozenset(map(Fault, NAMES.intersection([*(accept or ()), *warned]))))
+        """Collect the accepted faults that have occurred, from the reasons of warnings.
+
+        Those in `spec.accept` that leave no warning are taken to have occurred.
+        """
+        occurred = NAMES.intersection(warned) | _WITHOUT_WARNING.intersection(accept or ())
+        return cls(stopped_by, frozenset(map(Fault, occurred)))
 
     @classmethod
     def of_caveats(cls, stopped_by: Fault | None, caveats: str) -> RunFaults:
         """Collect the faults from the text of a result's caveats, which is all that a site or a status has."""
-        return cls.of(stopped_by, re.findall(_NAME, caveats))
+        return cls.of(stopped_by, None, re.findall(_NAME, caveats))
 
     @property
     def caveat(self) -> str:

@@ -1,6 +1,7 @@
 """A root with an aggregator, site-0, and one direct learner, site-1. Controllers and sessions are real."""
 
 import asyncio
+import re
 import threading
 from contextlib import closing
 
@@ -148,7 +149,9 @@ async def test_the_warnings_of_a_group_reach_its_parent_without_unshared_text(tm
     members = [Stepper, stepper(step=np.nan), stepper(before_training=diverge_in_round_1)]
     async with running(tmp_path, members) as (root, _, tasks):
         await asyncio.gather(*tasks)
-        *warnings, left_out = (await root.get("/v1/federation")).json()["warnings"]
+        status = (await root.get("/v1/federation")).json()
+    assert re.match(r"LearnerAlwaysFailed: a learner has failed .*\(site-0/site-1: ", status["message"])
+    *warnings, left_out = status["warnings"]
     assert "25 % of the training examples (10 of 40), which are at site-0 (some of its learners)" in left_out["message"]
     assert sorted((each["reason"], each["learner"], each["rounds"], each["lastRound"]) for each in warnings) == [
         ("NeverContributed", "site-0/site-1", 2, 2),

@@ -39,6 +39,13 @@ def test_only_the_message_of_a_stop_names_a_fault(text, fault):
     assert fault_in(text) is fault
 
 
+def test_an_accepted_fault_is_named_if_it_has_occurred_or_the_run_cannot_tell():
+    faults = RunFaults.of(
+        None, ["RowsLost", "ModelDiverged", "TargetRepeated"], ["RowsLost", "LossIsSum", "TaskFailed"]
+    )
+    assert faults.caveat.endswith("despite LossIsSum, RowsLost, TargetRepeated")
+
+
 def stored_fault(folder):
     with closing(Store(folder, "u", "study")) as store:
         return store.snapshot().outcome.fault

@@ -105,8 +105,8 @@ spec:
                     maxItems: 32
                     type: array
                     description: Libraries that are imported once for all learners on one machine, such as torch. The learners
-                      are forked from that process, so these libraries do not see environment variables that your code sets.
-                      Pods, external sites and groups with their own env do not use it.
+                      are forked from that process, unless your module sets an environment variable when it is imported. Pods,
+                      external sites and groups with their own env do not use it.
                   files:
                     items:
                       maxLength: 200
@@ -3118,6 +3118,8 @@ spec:
                   description: The values of `spec.accept`. `hack/api-docs` lists them in docs/reference/warnings.md.
                   enum:
                   - ModelDiverged
+                  - LearnerAlwaysFailed
+                  - ModelNeverChanged
                   - SelectionMetricMissing
                   - TerminationMetricMissing
                   - UnitsDiffer

@@ -12,6 +12,7 @@ from metisfl.spec.termination import MetricSource
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.masked_metrics import MaskedMetrics
 from metisfl_controller.conductor.monitoring.final_version.review import FinalReview
+from metisfl_controller.conductor.monitoring.final_version.training_faults import always_failed, never_changed
 from metisfl_controller.conductor.monitoring.monitoring import Monitoring
 from metisfl_controller.conductor.outputs import Outputs
 from metisfl_controller.conductor.runtime import Runtime
@@ -106,7 +107,7 @@ class Ending:
         )
 
     async def _reviewed(self, outcome: Outcome) -> Outcome:
-        """Return the outcome, which is turned into a failure if the run's result is untrained or has diverged."""
+        """Return the outcome, which is turned into a failure if the run's result is untrained or has a fault."""
         committed = self.committed
         is_complete = outcome.state == FederationState.COMPLETE
         result = self._result_of(outcome)
@@ -118,16 +119,33 @@ class Ending:
 
         review = FinalReview(self.machine.plan, committed.store_thread, committed.evaluations, committed.warnings)
         divergence = await review.review(result) if result else ""
-        if not divergence:
-            return outcome
         if not is_complete:
-            committed.warnings.add(WarningReason.LOSS_HAS_RISEN, divergence)
+            if divergence:
+                committed.warnings.add(WarningReason.LOSS_HAS_RISEN, divergence)
             return outcome
-        if stop := check(Fault.MODEL_DIVERGED, divergence, self.specs.latest().accept):
-            failed = replace(outcome, state=FederationState.FAILED, reason=RunReason.MODEL_DIVERGED)
-            return replace(failed, message=stop.message, fault=stop.fault)
-        committed.warnings.add(Fault.MODEL_DIVERGED, divergence)
+
+        problems = {Fault.MODEL_DIVERGED: divergence}
+        if outcome.published_version:
+            problems |= self._problems_of_training()
+        for fault, problem in problems.items():
+            if stop := check(fault, problem, self.specs.latest().accept):
+                failed = replace(outcome, state=FederationState.FAILED, reason=RunReason(fault))
+                return replace(failed, message=stop.message, fault=fault)
+            if problem:
+                committed.warnings.add(fault, problem)
         return outcome
+
+    def _problems_of_training(self) -> dict[Fault, str]:
+        """Return how the rounds have fallen short of what the spec asks for, by fault. Empty texts are no problems."""
+        spec = self.specs.latest()
+        warnings = list(self.committed.warnings)
+        contributions = self.committed.membership.contributions
+        latest = self.committed.checkpoints.latest
+        assert latest is not None
+        problems = {Fault.MODEL_NEVER_CHANGED: never_changed(spec, latest.version, warnings, contributions)}
+        if self.monitoring.monitor.population.is_known:
+            problems[Fault.LEARNER_ALWAYS_FAILED] = always_failed(spec, self.machine.plan, warnings, contributions)
+        return problems
 
     async def _outcome(self, command: m.End) -> Outcome:
         """Return the run's outcome, with the version to publish and the message for users.

@@ -258,7 +258,8 @@ class WarningReason(StrEnum):
     """Flower: the client gets a default of spec.training, and a cluster cannot tell whether you have written it. A
     parameter of that name settles it."""
     TRAINED_OUTSIDE_MODEL = "TrainedOutsideModel"
-    """A script or a Flower client trains tensors outside the model. They are not sent to the controller."""
+    """A Flower client, or a second optimiser of a script, trains tensors outside the model. They are not sent to the
+    controller."""
     METRIC_OF_LOCAL_MODEL = "MetricOfLocalModel"
     """Lightning: a module logs the best value of a metric so far. That value was reached by the site's locally trained
     model, not by any version of the global model. Scripts: `torch.save` writes the locally trained model inside the
@@ -323,5 +324,11 @@ class WarningReason(StrEnum):
     """Simulation: a new instance of the learner trains differently from one that has trained before."""
 
 
-FINAL_REASONS = (Fault.MODEL_DIVERGED, WarningReason.LOSS_HAS_RISEN, WarningReason.EXAMPLES_LEFT_OUT)
+FINAL_REASONS = (
+    Fault.MODEL_DIVERGED,
+    Fault.LEARNER_ALWAYS_FAILED,
+    Fault.MODEL_NEVER_CHANGED,
+    WarningReason.LOSS_HAS_RISEN,
+    WarningReason.EXAMPLES_LEFT_OUT,
+)
 """The warnings about a run's result. They no longer apply when a run is continued."""

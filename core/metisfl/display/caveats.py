@@ -197,7 +197,7 @@ def event_caveats(counts: NoisyCounts | None) -> list[Caveat]:
 
 
 def fault_caveats(accept: Iterable[Fault] | None, warnings: Iterable[WarningDocument]) -> list[Caveat]:
-    """Return the caveat for the faults that the spec accepts, and for those that sites have accepted and reported."""
+    """Return the caveat for the faults that have occurred, and that the spec or a site accepts."""
     text = RunFaults.of(None, accept, (warning.reason for warning in warnings)).caveat
     return [Caveat(kind=CaveatKind.ACCEPTED_FAULTS, text=text)] if text else []
 

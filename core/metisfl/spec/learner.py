@@ -36,8 +36,8 @@ class LearnerSpec(SpecModel):
 
     preload: Annotated[list[ModuleName], Field(max_length=32)] | None = None
     """Libraries that are imported once for all learners on one machine, such as torch. The learners are forked from
-    that process, so these libraries do not see environment variables that your code sets. Pods, external sites
-    and groups with their own env do not use it."""
+    that process, unless your module sets an environment variable when it is imported. Pods, external sites and groups
+    with their own env do not use it."""
 
     files: Annotated[list[_ProjectPath], Field(max_length=64)] | None = None
     """Files of the project that the code needs beside the modules that its import statements name, such as net.yaml,

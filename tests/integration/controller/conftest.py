@@ -49,6 +49,7 @@ def federation(**spec: Any) -> dict[str, Any]:
             "learner": {"entrypoint": "any:Class", "parameters": {"data": "digits"}},
             "learnerGroups": [{"name": "a", "replicas": 2}],
             "termination": {"maxRounds": 2},
+            "accept": ["ModelNeverChanged"],  # By default, a player sends its initial model back.
             "security": {"tls": {"mode": "Disabled"}},
             **spec,
         },

@@ -237,7 +237,7 @@ async def test_a_removed_learner_stays_in_the_account(tmp_path):
 
 
 async def test_a_robust_rule_has_no_shares_of_the_weight(tmp_path):
-    status, _ = await run(tmp_path, federation(3, 1, aggregation={"rule": "Median"}))
+    status, _ = await run(tmp_path, federation(3, 1, aggregation={"rule": "GeometricMedian"}))
     assert column(status, "weightShare") == [None] * 3
     assert column(status, "lastVersion") == [1] * 3
 

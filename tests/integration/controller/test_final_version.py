@@ -96,7 +96,8 @@ async def test_a_learner_that_has_ended_in_an_earlier_round_is_still_missing(tmp
 
 @pytest.mark.parametrize("spec", [{}, {"selection": {"type": "RoundRobin", "roundRobin": {"learners": 2}}}])
 async def test_earlier_failures_and_the_selection_leave_no_examples_out(tmp_path, spec):
-    _, warnings = await outcome(tmp_path, [large(1, 1), *[Small] * 3], **spec)
+    # The selection does not come back to the only site that changes the model.
+    _, warnings = await outcome(tmp_path, [large(1, 1), *[Small] * 3], accept=["ModelNeverChanged"], **spec)
     assert "TaskFailed" in warnings
     assert "ExamplesLeftOut" not in warnings
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import threading
 
 import numpy as np
 import pytest
@@ -11,6 +12,7 @@ from metisfl_learner import Evaluation, Learner, TrainingResult
 from tests.support.controller_rest import MASKS, get
 from tests.support.in_process import controller, federation, learn
 from tests.support.kernels import compile_once
+from tests.support.waiting import HANG_SECONDS
 
 compile_once()
 
@@ -39,13 +41,14 @@ def sites(steps=(1, 1, 1), examples=(10, 10, 10)):
     return Site
 
 
-async def run(folder, site, rounds=2, **spec):
-    """The warnings of a complete run, whose archive is saved. Only site-0 shares the text of errors."""
+async def run(folder, site, rounds=2, fault=None, **spec):
+    """The warnings of a run, whose archive is saved. Only site-0 shares the text of errors."""
     async with controller(folder, federation(3, rounds, **spec)) as addresses:
         await asyncio.gather(*(learn(addresses["grpc"], n, site, folder, share_errors=n == 0) for n in range(3)))
         document = (await get(addresses, "/v1/federation")).json()
         (folder / "run.tar").write_bytes((await get(addresses, "/v1/archive")).content)
-    assert document["state"] == "Complete"
+    assert (document["state"], document.get("fault")) == ("Failed" if fault else "Complete", fault)
+    assert document["globalModel"]["version"] > 0
     return sorted(document["warnings"], key=identity)
 
 
@@ -59,9 +62,11 @@ async def test_a_run_without_problems_has_no_warnings(tmp_path, spec):
 
 
 async def test_a_site_with_nan_is_reported_also_after_a_restart_and_from_an_archive(tmp_path):
-    warnings = await run(tmp_path, sites(steps=(np.nan, 1, 1)), rounds=4)
+    accepted = {"accept": ["LearnerAlwaysFailed"]}
+    warnings = await run(tmp_path, sites(steps=(np.nan, 1, 1)), rounds=4, **accepted)
     assert list(map(identity, warnings)) == [
         ("ExamplesLeftOut", "", 0),
+        ("LearnerAlwaysFailed", "", 0),
         ("NeverContributed", "site-0", 4),
         ("TaskFailed", "site-0", 4),
     ]
@@ -69,13 +74,32 @@ async def test_a_site_with_nan_is_reported_also_after_a_restart_and_from_an_arch
     (tmp_path / "restored" / "state").mkdir(parents=True)
     unpack(io.BytesIO((tmp_path / "run.tar").read_bytes()), tmp_path / "restored" / "state")
     for folder in (tmp_path, tmp_path / "restored"):
-        async with controller(folder, federation(3, 4)) as addresses:
+        async with controller(folder, federation(3, 4, **accepted)) as addresses:
             assert sorted((await get(addresses, "/v1/federation")).json()["warnings"], key=identity) == warnings
 
 
-async def test_a_site_that_never_contributes_to_asynchronous_rounds_is_reported(tmp_path):
-    warnings = await run(tmp_path, sites(steps=(np.nan, 1, 1)), rounds=6, protocol={"type": "Asynchronous"})
-    assert ("NeverContributed", "site-0", 0) in map(identity, warnings)
+@pytest.mark.parametrize(
+    ("spec", "fault"),
+    [
+        ({}, "LearnerAlwaysFailed"),
+        ({"protocol": {"type": "Asynchronous"}}, "LearnerAlwaysFailed"),
+        ({"protocol": {"synchronous": {"quorumPercent": 60}}}, None),
+        ({"aggregation": {"rule": "Median"}}, None),
+    ],
+    ids=["default", "asynchronous", "quorum", "robust"],
+)
+async def test_a_site_that_always_fails_makes_a_run_fail_that_needs_all_sites(tmp_path, spec, fault):
+    has_failed = threading.Event()
+
+    class Waiting(sites(steps=(np.nan, 1, 1))):
+        def train(self, weights, task):
+            if self.context.partition.index:
+                assert has_failed.wait(HANG_SECONDS)
+            has_failed.set()
+            return super().train(weights, task)
+
+    warnings = await run(tmp_path, Waiting, rounds=6, fault=fault, **spec)
+    assert ("NeverContributed", "site-0") in [identity(each)[:2] for each in warnings]
 
 
 async def test_never_contributed_is_withdrawn_when_the_site_contributes(tmp_path):
@@ -88,13 +112,16 @@ async def test_never_contributed_is_withdrawn_when_the_site_contributes(tmp_path
 
 
 @pytest.mark.parametrize("spec", [{}, MASKS, {"controller": {"memoryBudget": "1M"}}], ids=["clear", "masked", "mapped"])
-async def test_a_model_that_does_not_change_is_reported(tmp_path, spec):
-    assert list(map(identity, await run(tmp_path, sites(steps=(0, 0, 0)), **spec))) == [("ModelUnchanged", "", 2)]
+async def test_a_run_fails_if_its_model_does_not_change(tmp_path, spec):
+    warnings = await run(tmp_path, sites(steps=(0, 0, 0)), fault="ModelNeverChanged", **spec)
+    assert list(map(identity, warnings)) == [("ModelUnchanged", "", 2)]
 
 
 @pytest.mark.parametrize(("step", "expected"), [(0, [("ModelUnchanged", "", 2)]), (-1e-5, [])])
 async def test_a_change_counts_even_if_the_download_rounds_it_away(tmp_path, step, expected):
-    found = await run(tmp_path, sites(steps=[step] * 3), transport={"codec": "Int8"})
+    found = await run(
+        tmp_path, sites(steps=[step] * 3), fault=None if step else "ModelNeverChanged", transport={"codec": "Int8"}
+    )
     assert list(map(identity, found)) == expected
 
 

@@ -85,14 +85,15 @@ async def test_a_round_takes_half_as_many_bytes_more_also_with_updates_in_files(
     assert (set(model["w"]), model["steps"]) == ({10}, 10)
 
 
-async def test_the_merger_warns_if_training_changes_nothing(tmp_path):
+async def test_the_merger_notices_if_training_changes_nothing(tmp_path):
     class Idle(Site):
         def train(self, weights, task):
             return TrainingResult(weights, 10)
 
     async with controller(tmp_path, federation(2, 2, **SWARM)) as addresses:
         await sites(addresses["grpc"], 2, tmp_path, Idle)
-        status, _ = await finished(addresses)
+        status = (await get(addresses, "federation")).json()
+    assert status["fault"] == "ModelNeverChanged"
     assert warnings(status)[0] == ("ModelUnchanged", "site-0")
     assert "check the learning rate" in status["warnings"][0]["message"]
 

@@ -98,11 +98,11 @@ def test_a_run_shows_its_intervals_and_writes_the_files_of_a_paper(command, tmp_
     assert "The sites trained locally" in methods
     assert "gradients" not in methods
 
-    changed["spec"]["accept"] = ["UnitsDiffer"]
+    changed["spec"]["accept"] = ["TargetRepeated"]
     faulty = record.model_copy(update={"federation_yaml": yaml.safe_dump(changed)})
     files = publication_files(publication_of_run(faulty))
     for name in ("index.html", "methods.txt"):
-        assert "The result may be wrong, because the run went on despite UnitsDiffer." in files[name]
+        assert "The result may be wrong, because the run went on despite TargetRepeated." in files[name]
         assert "may be wrong" not in (paper / name).read_text()
 
 

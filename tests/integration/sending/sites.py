@@ -85,6 +85,10 @@ def kind(base: type[TorchLearner], **attributes: Any) -> type[TorchLearner]:
     return type("Mine", (base,), attributes)
 
 
+ONE_STILL_ROUND = {"rounds": 1, "accept": ["ModelNeverChanged"]}
+"""The arguments of `run` for learners that send back the initial model."""
+
+
 async def run(
     folder: Path,
     learner_class: type[TorchLearner],

@@ -16,7 +16,7 @@ from safetensors.torch import save_file
 from metisfl.backoff import Backoff
 from metisfl_learner import Learner, TrainingResult
 from tests.integration.sending.saved_models import saved
-from tests.integration.sending.sites import Network, Site, Tied, TiedSite, client_of, kind, run
+from tests.integration.sending.sites import ONE_STILL_ROUND, Network, Site, Tied, TiedSite, client_of, kind, run
 from tests.support.in_process import controller, federation, learn
 from tests.support.kernels import compile_once
 
@@ -86,7 +86,7 @@ async def test_a_file(tmp_path: Path, send: str) -> None:
     """Its frozen tensors are other ones than the learners' own, who fetch them."""
     expected = saved(tmp_path / "given.safetensors", Network(seed=7))
     initial = {"from": "File", "file": str(tmp_path / "given.safetensors")}
-    published, _ = await run(tmp_path / "run", kind(Still, send=send), rounds=1, initialModel=initial)
+    published, _ = await run(tmp_path / "run", kind(Still, send=send), initialModel=initial, **ONE_STILL_ROUND)
     assert_equal(published, expected)
     assert published.keys() == expected.keys()
 
@@ -98,7 +98,7 @@ async def test_a_file_in_which_tied_tensors_are_once(tmp_path: Path) -> None:
         module.embedding.weight += 1
     expected = saved(tmp_path / "given.safetensors", module, **{"output.weight": None})
     initial = {"from": "File", "file": str(tmp_path / "given.safetensors")}
-    published, _ = await run(tmp_path / "run", StillTied, rounds=1, initialModel=initial)
+    published, _ = await run(tmp_path / "run", StillTied, initialModel=initial, **ONE_STILL_ROUND)
     assert_equal(published, expected | {"output.weight": expected["embedding.weight"]})
 
 
@@ -108,7 +108,7 @@ async def test_surplus_tensors_are_skipped_with_a_warning(tmp_path: Path) -> Non
     state = Network(seed=7).state_dict()
     save_file(state | surplus, tmp_path / "given.safetensors")
     initial = {"from": "File", "file": str(tmp_path / "given.safetensors")}
-    published, _ = await run(tmp_path / "run", Still, rounds=1, initialModel=initial)
+    published, _ = await run(tmp_path / "run", Still, initialModel=initial, **ONE_STILL_ROUND)
     assert published.keys() == state.keys()
     assert_equal(published, {name: tensor.numpy() for name, tensor in state.items()})
     status = await outcome(tmp_path / "again", Site, initial)
@@ -123,7 +123,7 @@ async def test_a_download_that_breaks_off(tmp_path: Path, monkeypatch: pytest.Mo
     sha256 = hashlib.sha256(content).hexdigest()
     with serving(content, breaks=2) as url:
         initial = {"from": "Url", "url": url, "sha256": sha256}
-        published, _ = await run(tmp_path / "run", Still, rounds=1, initialModel=initial)
+        published, _ = await run(tmp_path / "run", Still, initialModel=initial, **ONE_STILL_ROUND)
     assert_equal(published, expected)
     with serving(content) as url:
         status = await outcome(tmp_path / "damaged", Still, {"from": "Url", "url": url, "sha256": "0" * 64})
@@ -136,7 +136,7 @@ async def test_an_earlier_federation(tmp_path: Path, monkeypatch: pytest.MonkeyP
     async with controller(tmp_path / "earlier", federation(2, 2)) as addresses:
         monkeypatch.setenv("METISFL_EARLIER_CONTROLLER", f"http://{addresses['http']}")
         initial = {"from": "Federation", "federation": "earlier"}
-        published, _ = await run(tmp_path / "later", Still, rounds=1, initialModel=initial)
+        published, _ = await run(tmp_path / "later", Still, initialModel=initial, **ONE_STILL_ROUND)
     assert_equal(published, earlier)
 
 

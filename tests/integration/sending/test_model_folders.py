@@ -14,7 +14,7 @@ from safetensors.torch import save_file
 from metisfl.spec.initial_model import InitialModelSpec
 from metisfl_controller.transfers.given_model import GivenModelError, open_given_model
 from metisfl_learner import TrainingResult
-from tests.integration.sending.sites import Network, Site, Tied, TiedSite, assert_same, kind, run
+from tests.integration.sending.sites import ONE_STILL_ROUND, Network, Site, Tied, TiedSite, assert_same, kind, run
 from tests.support.kernels import compile_once
 
 compile_once()
@@ -49,7 +49,7 @@ async def test_linked_shards_in_16_bits(tmp_path, monkeypatch, dtype):
     for number, file in enumerate(list((tmp_path / "snapshot").iterdir())):
         file.symlink_to(file.rename(tmp_path / f"blob{number}"))
     initial = {"from": "File", "file": str(tmp_path / "snapshot"), "sha256": sha256}
-    published, _ = await run(tmp_path / "run", still(Site), rounds=1, initialModel=initial)
+    published, _ = await run(tmp_path / "run", still(Site), initialModel=initial, **ONE_STILL_ROUND)
     assert_same(published, arrays(state), rtol=0)
     assert published["base.weight"].dtype == published["head.weight"].dtype == "float32"
 
@@ -59,7 +59,7 @@ async def test_one_file_with_a_prefix_and_a_tied_tensor(tmp_path):
     saved = {f"transformer.{name}": tensor for name, tensor in state.items() if name != "output.weight"}
     save_file(saved, tmp_path / "model.safetensors")
     initial = {"from": "File", "file": str(tmp_path)}
-    published, _ = await run(tmp_path / "run", still(TiedSite), rounds=1, initialModel=initial)
+    published, _ = await run(tmp_path / "run", still(TiedSite), initialModel=initial, **ONE_STILL_ROUND)
     assert_same(published, arrays(state), rtol=0)
 
 
@@ -70,7 +70,7 @@ async def test_the_address_of_an_index(tmp_path):
         threading.Thread(target=server.serve_forever, daemon=True).start()
         initial = {"from": "Url", "url": f"http://127.0.0.1:{server.server_port}/base/{INDEX}", "sha256": sha256}
         try:
-            published, _ = await run(tmp_path / "run", still(Site), rounds=1, initialModel=initial)
+            published, _ = await run(tmp_path / "run", still(Site), initialModel=initial, **ONE_STILL_ROUND)
         finally:
             server.shutdown()
     assert_same(published, arrays(state), rtol=0)

@@ -64,7 +64,7 @@ CASES = {
     CaveatKind.PERSONAL_TENSORS: (result(4) | {"has_personal_tensors": True}, "those of their complete models"),
     CaveatKind.RARE_WORDS: (result(4), "which words a site has in at least 3 texts"),
     CaveatKind.POOLED_VALUES: (result(4), "an external site may count a declared value as other"),
-    CaveatKind.ACCEPTED_FAULTS: (result(4), "went on despite UnitsDiffer"),
+    CaveatKind.ACCEPTED_FAULTS: (result(4), "went on despite TargetRepeated"),
     CaveatKind.MEAN_OF_SITES: (result(4), "own values, not pooled over all examples"),
     CaveatKind.MEAN_OF_EVALUATORS: (result(4), "evaluators have no masks"),
     CaveatKind.MISCOUNTED_EVENTS: (result(4), "scores are far too low"),
@@ -72,7 +72,7 @@ CASES = {
 }
 MEANS = {CaveatKind.MEAN_OF_SITES: MetricSource.LEARNERS, CaveatKind.MEAN_OF_EVALUATORS: MetricSource.EVALUATORS}
 ABOUT_OTHER_SITES = {CaveatKind.FEWER_EXAMPLES, CaveatKind.MISCOUNTED_EVENTS, CaveatKind.WEIGHTED_BY_EXAMPLES, *MEANS}
-ACCEPTED = {CaveatKind.ACCEPTED_FAULTS: ["UnitsDiffer"]}
+ACCEPTED = {CaveatKind.ACCEPTED_FAULTS: ["TargetRepeated"]}
 TABLES = {CaveatKind.RARE_WORDS: TableSpec.model_validate({"columns": [{"name": "note", "type": "Text"}], "text": {}})}
 POOLING = FederationSpec.model_validate(
     {

@@ -128,7 +128,8 @@ def _progress(run: Path) -> _Progress:
         return _Progress.TRAINED  # Only its model is known.
     if document.state is FederationState.COMPLETE:
         return _Progress.COMPLETE
-    is_trained = document.committed_rounds and document.reason != RunReason.MODEL_DIVERGED
+    is_useless = document.reason in (RunReason.MODEL_DIVERGED, RunReason.MODEL_NEVER_CHANGED)
+    is_trained = document.committed_rounds and not is_useless
     return _Progress.TRAINED if is_trained else _Progress.UNTRAINED
 
 
