@@ -392,7 +392,7 @@ def _noise(terms: StudyTerms) -> _Lines:
     elif facts.at_controller:
         yield Plain("The coordinator is trusted to add noise afterwards. It receives the updates without.")
     else:
-        yield Plain(f"Noise limits what they reveal (differential privacy, ε {privacy.epsilon}).")
+        yield Plain(f"Noise limits what they reveal (differential privacy, ε {privacy.epsilon} at this site).")
         if privacy.colluders:
             yield Plain(
                 "This site adds only a share of that noise. So ε holds only as long as the masks hide its updates, "
