@@ -25,6 +25,13 @@ from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import Outcome
 
+_REASONS = {
+    Fault.MODEL_DIVERGED: RunReason.MODEL_DIVERGED,
+    Fault.MODEL_NEVER_CHANGED: RunReason.MODEL_NEVER_CHANGED,
+    Fault.LEARNER_ALWAYS_FAILED: RunReason.LEARNER_ALWAYS_FAILED,
+}
+"""The reason with which a run ends, for each fault that its review can find."""
+
 
 @dataclass(eq=False, kw_only=True)
 class Ending:
@@ -129,7 +136,7 @@ class Ending:
             problems |= self._problems_of_training()
         for fault, problem in problems.items():
             if stop := check(fault, problem, self.specs.latest().accept):
-                failed = replace(outcome, state=FederationState.FAILED, reason=RunReason(fault))
+                failed = replace(outcome, state=FederationState.FAILED, reason=_REASONS[fault])
                 return replace(failed, message=stop.message, fault=fault)
             if problem:
                 committed.warnings.add(fault, problem)
