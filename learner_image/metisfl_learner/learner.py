@@ -772,9 +772,6 @@ class Learner(ABC):
     _evaluator_needs_own_process: ClassVar[bool] = False
     """Whether the user's code may rely on evaluators sharing no module variables with the learners that train."""
 
-    _tunes_language_model: ClassVar[bool] = False
-    """Whether the learner fetches a language model, and trains it to write the site's texts."""
-
     def __init__(self, context: LearnerContext) -> None:
         self.context = context
 

@@ -18,6 +18,7 @@ from metisfl.exits import DataError
 from metisfl.host.extras import TABLES, lacking
 from metisfl.host.progress import Progress, unreported
 from metisfl.sites.floors import MIN_COUNT
+from metisfl.sites.language_models import has_language_model
 from metisfl.spec.derived import Recipe, input_columns, read_table, recipe_of
 from metisfl.tables.preparation import Preparation, is_missing
 from metisfl.text import listed, plural
@@ -490,7 +491,7 @@ def _create_predictor(
             learner_class = load_class(result.settings.entrypoint, where)
         except EntrypointError as error:
             raise PredictionError(str(error)) from error
-        if learner_class._tunes_language_model and "base" in trained.parameters:
+        if has_language_model(trained.parameters):
             reads.expected.add(Path(trained.parameters["base"]).resolve())  # The predictor verifies its checksum.
         with explained("create_predictor()"):
             predictor = learner_class.create_predictor(trained)

@@ -29,7 +29,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.disclosure.persons import least_rows
-from metisfl.exits import POLICY_REFUSAL
 from metisfl.faults import Warn
 from metisfl.logs import ContextLogger
 from metisfl.metrics import calibration
@@ -171,15 +170,6 @@ class Gate:
         self._terms = terms
         if self.adds_to_totals:
             self.totals.accept(terms)
-
-    def accept_language_model(self) -> None:
-        """Check a learner that fine-tunes a language model, before it fetches that model or reads any text."""
-        if self._site.is_external or self._site.is_group_member:
-            raise FatalError(
-                ExitCode.POLICY,
-                f"{POLICY_REFUSAL}: a language model can repeat its training texts, and no policy can permit that yet, "
-                "so external sites take no part in this project. Run it with learners of your own organisation",
-            )
 
     def accept_examples(self, examples: int, persons: int | None = None) -> None:
         """Check the number of training examples, before it is sent. The floor counts their `persons`, if known."""

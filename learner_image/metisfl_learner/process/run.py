@@ -338,8 +338,6 @@ def _prepare(
     writes: PendingWrites,
 ) -> PreparedLearner:
     """Create the user's learner for the federation's terms, and check its rows against those of other learners."""
-    if learner_class._tunes_language_model:
-        gate.accept_language_model()
     group = None
     if settings.group_rows is not None:
         group = GroupRows(settings.group_rows, settings.ordinal or 0, settings.row_parts)
