@@ -92,6 +92,9 @@ class Fault(StrEnum):
     APP_FILES_SHARED = "AppFilesShared"
     """Flower: a moved app runs in a project that links to the original app's files, or in the original's folder. What
     it saves may overwrite earlier results."""
+    STORAGE_MISSING = "StorageMissing"
+    """In a cluster, a new learner group without `storage` keeps state that cannot be computed again: personal layers,
+    `context.state`, a Flower client's state, or the local baseline. A group that has already trained only warns."""
     TARGET_REPEATED = "TargetRepeated"
     """An input only repeats the target, so the metrics say nothing about predictions. `metisfl new` finds this."""
     TARGET_VALUES_DIFFER = "TargetValuesDiffer"

@@ -52,6 +52,8 @@ class Terms:
     """`spec.accept`. Not compared, as a learner that it concerns has stopped, and starts anew."""
     has_contributed: bool = field(default=False, compare=False, kw_only=True)
     """Whether an update of this learner is already in the model. Not compared, as it only decides on a warning."""
+    needs_storage: bool = field(default=False, compare=False, kw_only=True)
+    """Whether state that would end with the pod must stop the learner. Not compared, as training changes it."""
     has_sites: bool = field(default=False, compare=False, kw_only=True)
     """Whether the federation has external groups. Not compared, so that adding one restarts no learner."""
     learners_add_noise: bool = field(default=False, compare=False, kw_only=True)
@@ -91,6 +93,7 @@ class Terms:
             layout_flags=LayoutFlags.of(response),
             accept=frozenset(response.accept),
             has_contributed=response.has_contributed,
+            needs_storage=response.needs_storage,
             has_sites=response.has_sites,
             learners_add_noise=response.HasField("differential_privacy"),
             reads_fine_scores=pb.CAPABILITY_FINE_SCORES in response.capabilities,

@@ -27,6 +27,7 @@ from metisfl_controller.conductor.learners.reports import evaluation_report
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.masked.messages import RangeExceeded
+from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
 from metisfl_controller.transfers.checks import UploadError, check_evaluation
@@ -169,6 +170,7 @@ class LearnerCalls:
         # Add what depends on the stored state.
         terms.earlier_uids.extend(committed.found.earlier_uids)
         terms.has_contributed = learner.id in committed.membership.contributions
+        terms.needs_storage = self._is_in_new_group(learner)
         if self._model_format.layout is not None:
             terms.all_trainable = all(tensor.trainable for tensor in self._model_format.layout.tensors)
         terms.wrapped_name = self._model_format.wrapped_name
@@ -185,6 +187,16 @@ class LearnerCalls:
         if learner.framework == AGGREGATOR:
             terms.group_settings = json.dumps(inherited_settings(spec, at_site=True))
         return terms
+
+    def _is_in_new_group(self, learner: Learner) -> bool:
+        """Return whether a learner trains in a group that is not external, and that has no update in the model."""
+        conductor = self._conductor
+        spec = conductor.federation.spec
+        if learner.group not in {group.name for group in spec.training_groups if not group.external}:
+            return False
+        if spec.noise.facts.secret_participants:  # Contributions are not recorded then.
+            return not conductor.machine.version
+        return all(group_of(name) != learner.group for name in conductor.committed.membership.contributions)
 
     def ready(
         self,

@@ -83,6 +83,8 @@ class ScriptLearner(Learner):
         self._keeps: bool = described["keeps"]
         if self._keeps:
             self._states.require()
+            if self.has_personal_weights:  # They are part of that state, so their loss is already reported.
+                context.state_warnings.keeps("personal-tensors", context.warn, found=True, essential=True)
         self.smallest_batch: int | None = described["smallest_batch"]
         """The size of the smallest batch, as the script declares it."""
         self._initial = self._read(Tensors.INITIAL, described["sent"])

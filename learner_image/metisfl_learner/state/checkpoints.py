@@ -63,9 +63,10 @@ class Checkpoints(ArrayStore):
     ) -> None:
         """Open the checkpoints that are named `what` in files and messages.
 
-        `kind` describes the content, and each kind has its own files. With `essential`, the oldest checkpoint is used
-        if the federation returns to a round before it; otherwise the state starts anew. With `inherited`, a restored
-        federation starts with the checkpoints of the one that it continues.
+        `kind` describes the content, and each kind has its own files. `essential` state cannot be computed again, so
+        it needs a volume, and its oldest checkpoint is used if the federation returns to a round before it. Other state
+        then starts anew. With `inherited`, a restored federation starts with the checkpoints of the one that it
+        continues.
         """
         self._context = context
         self._what = what
@@ -116,7 +117,8 @@ class Checkpoints(ArrayStore):
     def require(self) -> None:
         """Declare that the learner needs this state, and warn if it is lost or at risk. Saving implies that, but
         loading does not: plain SGD, for example, looks for state and never has any."""
-        self._context.state_warnings.keeps(self._what, self._context.warn, found=self._has_earlier_state)
+        context = self._context
+        context.state_warnings.keeps(self._what, context.warn, found=self._has_earlier_state, essential=self._essential)
 
     def _current(self, now: Moment | None) -> _Label | None:
         """Return the label of the checkpoint that the execution `now` starts from or has saved, or None if none."""

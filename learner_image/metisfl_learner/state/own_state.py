@@ -20,6 +20,8 @@ class OwnState:
         # It may contain trained tensors, such as a personal model.
         self._store = Checkpoints(context, "own-state", essential=True)
         self._initial = self._encoded()
+        if self._initial and not context.evaluator:
+            self._store.require()
 
     def restore(self) -> bytes:
         """Set `context.state` to what the task in progress starts from, and return that in its stored form."""

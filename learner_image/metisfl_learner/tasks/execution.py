@@ -199,7 +199,7 @@ def context_of(
         earlier_layout=terms.layout_flags.earlier_layout,
         plain_mean=terms.layout_flags.plain_mean,
         timeline=Timeline(terms.earlier_uids),
-        state_warnings=StateWarnings(terms.has_contributed, ends_with_pod(state_dir)),
+        state_warnings=StateWarnings(terms.has_contributed, ends_with_pod(state_dir), terms.needs_storage),
         tables=replace(
             tables,
             splitting=splitting,
@@ -284,6 +284,7 @@ def prepare(
         )
         if first:
             compare_train_and_test(prepared.examples, context)
+        context.state_warnings.check_storage(context.stop_unless_accepted)
 
         # Reading these properties raises now if a setting is invalid.
         _ = prepared.encoder, context.threads, context.cancel_seconds
@@ -537,6 +538,7 @@ def fit(
         private_results.restrict(report, training, outcome)
     # Only now is it known that the training has not diverged, which would spoil the state of all later rounds.
     _with_state("train()", prepared.own_state.save)
+    _check_storage(prepared.context)
     if privacy is None or privacy.shared is None:
         return Trained(trained, report)
 
@@ -628,6 +630,14 @@ def _training(
         privacy_plan=task.privacy if task.HasField("privacy") else None,
         **settings.arguments(epochs=epochs, steps=settings.steps or None),
     )
+
+
+def _check_storage(context: LearnerContext) -> None:
+    """Raise LearnerError before the first update is sent, if its training has left state that needs a volume."""
+    state = context.state_warnings
+    if state.needs_storage:
+        _call("train()", lambda: state.check_storage(context.stop_unless_accepted))
+        state.needs_storage = False
 
 
 def _with_state[T](source: str, call: Callable[[], T]) -> T:

@@ -47,6 +47,7 @@ _FROM_MACHINE_OR_FILES = {
     "ScriptHangs",
     "ScriptRestarted",
     "SplitChanged",  # This reveals that the table has changed, but without it the reported ε would be too low.
+    Fault.STORAGE_MISSING,
     "TableNotCompared",
     "TableNotCounted",
 }

@@ -1,10 +1,14 @@
-"""Warns if the state that a learner keeps between rounds has been lost, or will be lost with its pod."""
+"""Warns if the state that a learner keeps between rounds has been lost, or will be lost with its pod.
+
+State that cannot be computed again, such as personal layers, stops a new group instead. An optimiser's moments, a
+residual and a control variate build up again within a few rounds, so they only cause a warning.
+"""
 
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 
-from metisfl.faults import Warn
+from metisfl.faults import Fault, Warn
 
 _MOUNTS = Path("/proc/self/mountinfo")
 
@@ -32,13 +36,19 @@ class StateWarnings:
     """Whether an update of this learner was in the model when it joined. Only the controller still knows that after
     the state directory has been lost."""
     ends_with_pod: bool = False
+    needs_storage: bool = False
+    """Whether essential state that ends with the pod is a fault. It is not once the learner's group has trained."""
+    _essential: set[str] = field(default_factory=set, init=False)
     _lost: set[str] = field(default_factory=set, init=False)
     _at_risk: set[str] = field(default_factory=set, init=False)
 
-    def keeps(self, what: str, warn: Warn, *, found: bool) -> None:
+    def keeps(self, what: str, warn: Warn, *, found: bool, essential: bool = False) -> None:
         """Record that the learner has state of this name to keep, and warn if it is lost or at risk. `found` says
-        whether the learner began with the state of an earlier training."""
+        whether the learner began with the state of an earlier training, and `essential` that it cannot be computed
+        again."""
         description = _DESCRIPTIONS.get(what, what.replace("-", " "))
+        if essential:
+            self._essential.add(description)
 
         is_lost = self.has_contributed and not found
         if is_lost and description not in self._lost:
@@ -57,6 +67,16 @@ class StateWarnings:
                 "LearnerStateAtRisk",
                 f"it loses its {_listed(self._at_risk)} if its pod is replaced, as in a node drain or a suspension; "
                 "add `storage: {}` to its group",
+            )
+
+    def check_storage(self, stop_unless_accepted: Warn) -> None:
+        """Report the fault StorageMissing if the learner would lose essential state with its pod."""
+        if self.needs_storage and self.ends_with_pod and self._essential:
+            stop_unless_accepted(
+                Fault.STORAGE_MISSING,
+                f"the learner would lose its {_listed(self._essential)} whenever its pod is replaced, as in a node "
+                "drain or a suspension; add the line `storage: {}` to its entry in spec.learnerGroups, or "
+                "`storage: {size: 10Gi}` for more room",
             )
 
 

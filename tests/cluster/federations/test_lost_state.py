@@ -25,3 +25,13 @@ def test_state_without_storage_is_reported_and_storage_can_be_added(tiny: Any) -
     lab.kubectl("delete", "pod", "f-a-0", "-n", lab.namespace)
     tiny.until_round("f", lab.controller("f").current_round + 3)
     assert warnings() == reported
+
+
+def test_state_that_cannot_be_computed_again_stops_a_group_until_it_has_storage(tiny: Any) -> None:
+    lab = tiny.lab
+    tiny.code("f", HAS_STATE=True)
+    tiny.start("f", {})
+    lab.until("the fault is reported", lambda: "StorageMissing" in str(lab.status("f").get("conditions")))
+    assert lab.rounds("f") == []
+    lab.edit("f", learnerGroups=[{"name": "a", "storage": {}}], retryRequestedAt="now")
+    assert tiny.until_ended("f", 2) == 2

@@ -9,6 +9,7 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import script
 from metisfl_learner.context.pending_writes import PendingWrites
+from metisfl_learner.exits import FaultError
 from metisfl_learner.script.job import ScriptError, ScriptRefusedError
 from tests.conformance.rounds import context, received
 from tests.integration.script.crashes import Crash
@@ -321,6 +322,15 @@ def test_lightning_with_two_optimisers_and_a_layer_that_is_unfrozen_later(tmp_pa
         learner = start(context(tmp_path), main)
         result = learner.train(received(learner.initial_weights()), task(1, steps=4))
         assert (result.batches, result.weights["first"][0], result.weights["second"][0]) == (4, 4, 4)
+
+
+def test_personal_layers_need_storage(tmp_path):
+    in_pod = context(tmp_path)
+    in_pod.state_warnings.ends_with_pod = in_pod.state_warnings.needs_storage = True
+    with scripts() as start:
+        start(in_pod, lambda: own_loop([], Crash()))
+    with pytest.raises(FaultError, match="would lose its personal tensors whenever"):
+        in_pod.state_warnings.check_storage(in_pod.stop_unless_accepted)
 
 
 def test_lost_state_is_reported_before_the_first_task(tmp_path):

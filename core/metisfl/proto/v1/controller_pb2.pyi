@@ -611,6 +611,7 @@ class JoinResponse(_message.Message):
     SENDS_MODEL_FIELD_NUMBER: _builtins.int
     SEED_FIELD_NUMBER: _builtins.int
     HAS_CONTRIBUTED_FIELD_NUMBER: _builtins.int
+    NEEDS_STORAGE_FIELD_NUMBER: _builtins.int
     SOURCE_PARTITIONS_FIELD_NUMBER: _builtins.int
     POSSIBLY_SHARED_FIELD_NUMBER: _builtins.int
     ACCEPT_FIELD_NUMBER: _builtins.int
@@ -674,6 +675,10 @@ class JoinResponse(_message.Message):
     has_contributed: _builtins.bool
     """An update of this learner is in a committed version, so it should find the state that it keeps between rounds.
     Never set if participants are secret, because the controller does not record them.
+    """
+    needs_storage: _builtins.bool
+    """The learner's group is not external and has not trained yet, so the learner stops if it would lose state with its
+    pod that cannot be computed again.
     """
     @_builtins.property
     def lease(self) -> Global___Lease: ...
@@ -759,13 +764,14 @@ class JoinResponse(_message.Message):
         sends_model: _builtins.bool | None = ...,
         seed: _builtins.int | None = ...,
         has_contributed: _builtins.bool = ...,
+        needs_storage: _builtins.bool = ...,
         source_partitions: _abc.Mapping[_builtins.str, Global___Partition] | None = ...,
         possibly_shared: _abc.Iterable[_builtins.str] | None = ...,
         accept: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "differential_privacy", b"differential_privacy", "encryption", b"encryption", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "accept", b"accept", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "has_sites", b"has_sites", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "possibly_shared", b"possibly_shared", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "software_version", b"software_version", "source_partitions", b"source_partitions", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "widens_16_bits", b"widens_16_bits", "wrapped_name", b"wrapped_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "accept", b"accept", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "has_sites", b"has_sites", "learner_id", b"learner_id", "lease", b"lease", "needs_storage", b"needs_storage", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "possibly_shared", b"possibly_shared", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "software_version", b"software_version", "source_partitions", b"source_partitions", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "widens_16_bits", b"widens_16_bits", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__all_trainable: _TypeAlias = _typing.Literal["all_trainable"]  # noqa: Y015
     _WhichOneofArgType__all_trainable: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable"]  # noqa: Y015
