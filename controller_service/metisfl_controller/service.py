@@ -34,6 +34,7 @@ from metisfl_controller.creation import create_conductor
 from metisfl_controller.open_files import max_connections, max_rest_connections
 from metisfl_controller.rounds.messages import Warn
 from metisfl_controller.security.api import TokenGuard, may_read_learner_metrics, security_routes, token_source
+from metisfl_controller.security.restores import RestoreGuard
 from metisfl_controller.security.setup import Security
 from metisfl_controller.server.actions import action_routes
 from metisfl_controller.server.call_limits import CallLimits, StreamHandler
@@ -127,11 +128,16 @@ async def serve(
         gc.set_threshold(50_000, 20, 50)
         gc.enable()
         security = Security.open(settings, federation.spec, uid, clock, log)
+        restores = RestoreGuard(settings, uid, security, conductor.committed.warnings)
+        if restores.is_restored and conductor.committed.results.outcome is None:
+            await conductor.privacy.restored(federation.spec)
+        await restores.follow(federation.spec)
 
         async def amend(changed: Configuration) -> None:
             await security.amend(settings, changed.federation.spec)
             conductor.amend(changed)
             conductor.learners.connections.end_revoked(security.certificates.revoked)
+            await restores.follow(changed.federation.spec)
 
         def warn(message: str) -> None:
             conductor.monitoring.monitor.warn(Warn(WarningReason.CHANGE_IGNORED, message))

@@ -49,6 +49,7 @@ class Settings:
     checkpoints: bool = True
     adopt_state: bool = False
     continue_before: float | None = None
+    restore_id: str = ""
     source_sha256: str = ""
     code_sha256: str = ""
     code_folders: tuple[Path, ...] = ()
@@ -82,6 +83,7 @@ class Settings:
             checkpoints=reader.flag(Variable.CHECKPOINTS, default=True),
             adopt_state=reader.flag(Variable.ADOPT_STATE),
             continue_before=reader.parsed(Variable.CONTINUE_BEFORE, None, float, "seconds since the epoch"),
+            restore_id=reader.text(Variable.RESTORE_ID),
             source_sha256=reader.text(Variable.SOURCE_SHA256),
             code_sha256=reader.text(Variable.CODE_SHA256),
             frozen_code=reader.path(Variable.FROZEN_CODE),

@@ -119,6 +119,12 @@ class ControllerVariable(Variable):
         "time in seconds since the epoch; if the run ended before this time, it continues from its last version",
         "none: a run that has ended does not continue",
     )
+    RESTORE_ID = (
+        "METISFL_RESTORE_ID",
+        "a new value says that the state was [restored](../operations/changes.md#confirm-who-takes-part); the operator "
+        "sets this",
+        "none: only a copy of the files counts as a restore",
+    )
     SOURCE_SHA256 = "METISFL_SOURCE_SHA256", "digest of the code that all learners run, for the history and the lineage"
     CODE_SHA256 = (
         "METISFL_CODE_SHA256",

@@ -2803,6 +2803,12 @@ spec:
                     maxItems: 1000
                     type: array
                     x-kubernetes-list-type: set
+                  confirmedRestore:
+                    maxLength: 64
+                    minLength: 1
+                    type: string
+                    description: After a restore from a backup, external sites wait until this is the code in the warning
+                      RestoreNotConfirmed. It confirms that `revoked` is up to date.
                 type: object
                 default:
                   tls:
@@ -3141,6 +3147,7 @@ spec:
                   - StatisticsInParameters
                   - AppDiffers
                   - AppFilesShared
+                  - StorageMissing
                   - TargetRepeated
                   - TargetValuesDiffer
                   - DateMovedBack

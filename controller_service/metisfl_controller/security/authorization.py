@@ -9,7 +9,12 @@ import grpc
 from metisfl.tls.names import BootstrapIdentity, IdentityError
 from metisfl_controller.clock import Clock
 from metisfl_controller.security.audit import Action, Audit
-from metisfl_controller.security.issued import IssuedCertificates, RevokedError, UnknownCertificateError
+from metisfl_controller.security.issued import (
+    IssuedCertificates,
+    NotConfirmedError,
+    RevokedError,
+    UnknownCertificateError,
+)
 from metisfl_controller.security.peers import Peer, peer
 from metisfl_controller.state.records import StateError
 
@@ -60,7 +65,7 @@ class CertificateAuthorizer:
             client = peer(context)
             client_name = client.name if client else ""
             return self._learner_of(client, context)
-        except StateError as error:
+        except (NotConfirmedError, StateError) as error:
             raise NotAdmittedError(grpc.StatusCode.UNAVAILABLE, str(error)) from error
         except (IdentityError, RevokedError) as error:
             self._refuse(grpc.StatusCode.PERMISSION_DENIED, str(error), client_name, context)
@@ -75,7 +80,7 @@ class CertificateAuthorizer:
     def _learner_of(self, caller: Peer | None, context: grpc.aio.ServicerContext) -> str:
         """Return the id of the learner to which the client's certificate was issued.
 
-        Raises IdentityError, UnknownCertificateError or RevokedError if the certificate is not accepted.
+        Raises IdentityError, UnknownCertificateError, RevokedError or NotConfirmedError if it is not accepted.
         """
         if caller is None:
             raise IdentityError("this controller requires a certificate from every learner")

@@ -21,6 +21,7 @@ from metisfl_controller.security.issued import (
     Issued,
     IssuedCertificates,
     NotAnnouncedError,
+    NotConfirmedError,
     RevokedError,
     UnknownCertificateError,
 )
@@ -81,7 +82,7 @@ class Enrolment:
         except UnknownCertificateError as error:
             self.audit.record(Action.ENROLMENT_REFUSED, client_name, context.peer(), str(error))
             await context.abort(grpc.StatusCode.UNAUTHENTICATED, str(error))
-        except (NotAnnouncedError, StateError) as error:
+        except (NotAnnouncedError, NotConfirmedError, StateError) as error:
             await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
         raise AssertionError("abort raises")
 

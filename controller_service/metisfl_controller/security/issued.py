@@ -31,6 +31,10 @@ class NotAnnouncedError(Exception):
     """The operator has not announced this pod yet."""
 
 
+class NotConfirmedError(Exception):
+    """The coordinator has not confirmed a restore yet. The site should try again."""
+
+
 class UnknownCertificateError(Exception):
     """The certificate was not issued by this federation's controller, or has expired. The learner must enrol again."""
 
@@ -73,6 +77,8 @@ class IssuedCertificates:
     group_sizes: Mapping[str, int] = field(default_factory=dict)
     announced_groups: Collection[str] = frozenset()
     revoked: Collection[str] = frozenset()
+    waiting_groups: Collection[str] = frozenset()
+    """The groups that may neither enrol nor use their certificates until a restore has been confirmed."""
     _issued: dict[str, Issued] = field(default_factory=dict)
     _serials_by_learner: dict[str, list[str]] = field(default_factory=dict)
     _instances: Mapping[str, str] = field(default_factory=dict)
@@ -99,12 +105,13 @@ class IssuedCertificates:
     def enrol(self, group: str, ordinal: int | None, instance: str, key: str, now: float) -> int:
         """Check that this key may get a first certificate, and return the learner's ordinal in its group.
 
-        Raises EnrolmentRefusedError, RevokedError or NotAnnouncedError.
+        Raises EnrolmentRefusedError, RevokedError, NotAnnouncedError or NotConfirmedError.
         """
         if group not in self.group_sizes:
             raise EnrolmentRefusedError(
                 f"there is no learner group '{group}'; the groups are {', '.join(self.group_sizes)}"
             )
+        self._check_confirmed(group)
         chosen_ordinal = self._choose_ordinal(group, key, now) if ordinal is None else ordinal
         learner = self._learner_id(group, chosen_ordinal)
         if group in self.announced_groups:
@@ -121,7 +128,7 @@ class IssuedCertificates:
         """Check that a certificate may be renewed, and return its entry.
 
         `current_key` and `key` are the fingerprints of its key and of the new one. Raises UnknownCertificateError,
-        RevokedError or EnrolmentRefusedError.
+        RevokedError, NotConfirmedError or EnrolmentRefusedError.
         """
         current = self.recognise(serial, current_key, now)
         self._check_count(self._learner_id(current.group, current.ordinal), now)
@@ -135,13 +142,14 @@ class IssuedCertificates:
     def recognise(self, serial: str, key: str, now: float) -> Issued:
         """Check that a certificate is valid and was issued for this key, and return its entry.
 
-        Raises UnknownCertificateError or RevokedError.
+        Raises UnknownCertificateError, RevokedError or NotConfirmedError.
         """
         entry = self._issued.get(serial)
         if entry is None or entry.key != key or now >= entry.expires_at:
             raise UnknownCertificateError("the certificate is unknown or has expired: enrol again")
         if entry.revoked_at is not None or entry.learner in self.revoked:
             raise RevokedError(f"this certificate of {entry.learner} has been revoked")
+        self._check_confirmed(entry.group)
         return entry
 
     def knows(self, serial: str) -> bool:
@@ -181,6 +189,12 @@ class IssuedCertificates:
         """Forget a certificate that was added but could not be stored, so that it is not issued."""
         self._serials_by_learner[issued.learner].remove(issued.serial)
         del self._issued[issued.serial]
+
+    def _check_confirmed(self, group: str) -> None:
+        if group in self.waiting_groups:
+            raise NotConfirmedError(
+                "the study was restored from a backup, and its coordinator has yet to confirm who takes part"
+            )
 
     def _check_pod(self, learner: str, instance: str, key: str, now: float) -> None:
         """Check that the pod with the UID `instance` may enrol as this learner.

@@ -1,4 +1,4 @@
-"""Stores issued certificates and the audit trail in `history.sqlite`.
+"""Stores issued certificates, the audit trail and the last start in `history.sqlite`.
 
 Uses a separate connection, so that certificates do not wait while a large model is written to disk. All methods block,
 and raise StateError if the disk fails.
@@ -15,6 +15,7 @@ from pathlib import Path
 from metisfl.host.disks import disk_errors
 from metisfl_controller.security.audit import AuditEntry
 from metisfl_controller.security.issued import Issued
+from metisfl_controller.security.starts import Start
 from metisfl_controller.state.database import connect
 from metisfl_controller.state.records import StateError
 
@@ -68,6 +69,21 @@ class SecurityStore:
         """Store the current state of these certificates. It is durable when this returns."""
         with self._transaction() as database:
             database.executemany(_INSERT, [asdict(entry) for entry in issued])
+
+    def last_start(self, uid: str) -> Start | None:
+        """The last recorded start, unless it is that of another federation, which has its own certificates."""
+        with self._transaction() as database:
+            row = database.execute(
+                "SELECT uid, birth_time, restore_id, awaited_code FROM last_start WHERE uid = ?", (uid,)
+            ).fetchone()
+            return None if row is None else Start(*row)
+
+    def record_start(self, start: Start) -> None:
+        with self._transaction() as database:
+            database.execute(
+                "INSERT OR REPLACE INTO last_start VALUES (1, :uid, :birth_time, :restore_id, :awaited_code)",
+                asdict(start),
+            )
 
     def record(self, entries: Iterable[AuditEntry]) -> None:
         """Add entries to the audit trail. Only the latest entries are kept."""

@@ -19,3 +19,12 @@ CREATE TABLE IF NOT EXISTS audit (
   peer    TEXT NOT NULL,
   detail  TEXT NOT NULL
 );
+
+-- The last start of a controller; see starts.py.
+CREATE TABLE IF NOT EXISTS last_start (
+  id           INTEGER PRIMARY KEY CHECK (id = 1),
+  uid          TEXT NOT NULL,
+  birth_time   REAL,
+  restore_id   TEXT NOT NULL,
+  awaited_code TEXT NOT NULL
+);

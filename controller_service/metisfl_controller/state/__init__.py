@@ -1,7 +1,7 @@
 """Committed models and the history, stored in one directory.
 
     history.sqlite      federation, versions, rounds, participants, evaluations, warnings,
-                        fixed fields, code with its digests, certificates, audit trail
+                        fixed fields, code with its digests, certificates, audit trail, last start
     models/v000007.safetensors    the last three versions, or as many as controller.keepVersions says, and the best
     models/frozen.safetensors     tensors that are not trained, if the learners send them only once
     models/v000007-rule.safetensors    what the aggregation rule keeps with the newest version

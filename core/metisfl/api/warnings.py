@@ -90,12 +90,16 @@ class WarningReason(StrEnum):
     folder."""
     EARLIER_PRIVACY_UNKNOWN = "EarlierPrivacyUnknown"
     """The controller cannot know how much privacy budget has already been spent on the learners' rows, so the true ε
-    may exceed the reported one. There are four causes. (1) The run began from an archive, a kept volume, or a model
+    may exceed the reported one. There are five causes. (1) The run began from an archive, a kept volume, or a model
     that another federation has trained. (2) Rows have moved between learners, or several learners name the same dataset
     in their policies (DatasetShared). (3) A learner has lost track of a cost that the controller does not know either
     (BudgetRecordLost), such as that of private metrics or of a training task that it has not reported. (4) A learner
     that joined late may be an earlier learner under a new name, which has not reported its last training task or has
-    already evaluated the same version."""
+    already evaluated the same version. (5) The run was restored from a backup. If only external sites know the cost,
+    this cause ends when all have reported it."""
+    RESTORE_NOT_CONFIRMED = "RestoreNotConfirmed"
+    """The run was restored from a backup, which does not know who was revoked since. External sites wait until
+    security.confirmedRestore is the code in the message."""
     STATE_NOT_STORED = "StateNotStored"
     """A custom rule changes a class attribute or a global variable. The change is lost if the controller restarts."""
     CHANGE_IGNORED = "ChangeIgnored"

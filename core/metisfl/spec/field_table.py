@@ -168,7 +168,7 @@ ROWS: tuple[Row, ...] = (
     # Learners would lose their state, including the record of the privacy budget that they have spent.
     Row("learnerGroups.storage", Fix.PRESENCE, OWN, IGNORED),
     *_rows("security", "tls modelKeySecretRef", NOTHING, OWN, IGNORED),
-    Row("security.revoked", NOTHING, OWN, "clients have no certificates"),
+    *_rows("security", "revoked confirmedRestore", NOTHING, OWN, "clients have no certificates"),
     *_rows("output", "url versions", NOTHING, OWN, SIMULATED),
     Row("output.secretRef", NOTHING, OWN, IGNORED),
     Row("tracking", NOTHING, OWN, SIMULATED),

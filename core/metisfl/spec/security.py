@@ -130,6 +130,10 @@ class SecuritySpec(SpecModel):
     """Learners whose access is revoked immediately, as <group>-<ordinal>. Their certificates stay invalid after they
     are removed from the list, but they can then enrol again."""
 
+    confirmed_restore: Annotated[str, StringConstraints(min_length=1, max_length=64)] | None = None
+    """After a restore from a backup, external sites wait until this is the code in the warning RestoreNotConfirmed. It
+    confirms that `revoked` is up to date."""
+
 
 def _revoked_once(security: Json) -> bool:
     revoked = security.get("revoked", [])

@@ -61,6 +61,7 @@ The operator has no state of its own. This is where it keeps what it needs, and 
   the controller's ConfigMap and, in case that is deleted, of its StatefulSet (`upgrades.py`).
 - The UID from before a restore: the annotation `metisfl.dev/original-uid` of the objects that were taken over.
   Certificates, volumes and sites know the federation by it.
+- The ID of the latest restore: the annotation `metisfl.dev/restore-id` of the controller's ConfigMap.
 - The end of the learners' logs: the Secret `NAME--logs`. It is deleted with the Federation, and the role `view` cannot
   read it.
 - The model key: a Secret that the user creates. The sites choose the key; the operator only checks that it exists, and

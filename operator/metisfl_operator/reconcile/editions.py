@@ -26,6 +26,7 @@ from metisfl_operator.resources.configmap import accepted_federation
 from metisfl_operator.resources.edition import (
     CONTINUE_ANNOTATION,
     IMAGE_CHANGES_ANNOTATION,
+    RESTORE_ANNOTATION,
     SOURCE_ANNOTATION,
     Edition,
     Rollout,
@@ -106,7 +107,7 @@ def _rollout(kube: Kube, situation: Situation) -> Rollout:
             ending_times.append(int(now.timestamp()))
         continue_before = max(*ending_times, continue_before or 0)
 
-    edition = Edition(source, continue_before, image_changes)
+    edition = Edition(source, continue_before, image_changes, stored.get(RESTORE_ANNOTATION))
     annotations = {
         _PINNED: source.name if source else None,
         _IMAGES: json.dumps(images, sort_keys=True),

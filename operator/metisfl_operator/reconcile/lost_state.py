@@ -18,6 +18,7 @@ from metisfl_operator.reconcile.editions import is_retried, was_continued
 from metisfl_operator.reconcile.ending import Ending, without_ending
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
+from metisfl_operator.reconcile.ownership import note_restore
 from metisfl_operator.reconcile.problem import Judgement
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
@@ -48,6 +49,7 @@ def start_over(kube: Kube, situation: Situation) -> FederationStatus:
     """
     owner = situation.owner
     federation = situation.federation
+    note_restore(kube, owner, federation)
     if federation.spec.controller.storage.existing_claim is None:
         _take_over_claim(kube, owner, federation, situation.observed)
     if federation.spec.parent is not None:

@@ -2,6 +2,7 @@
 
 import logging
 from dataclasses import replace
+from uuid import uuid4
 
 from metisfl.federation.default_masks import with_default_masks
 from metisfl.federation.names import RESTORED_ANNOTATION
@@ -15,6 +16,7 @@ from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.claim import HOLDER_ANNOTATION, has_holder, holder
 from metisfl_operator.resources.configmap import accepted_contributors, accepted_federation
+from metisfl_operator.resources.edition import RESTORE_ANNOTATION
 from metisfl_operator.resources.metadata import Manifest, Owner
 
 log = logging.getLogger(__name__)
@@ -54,6 +56,7 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
         )
         return Problem(Reason.NAME_CONFLICT, f"ConfigMap {name}", words)
 
+    note_restore(kube, owner, federation)
     selector = f"{names.LABEL_FEDERATION}={owner.name}"
     listed = [{**item, "kind": kind} for kind in OWNED_KINDS for item in kube.search(kind, owner.namespace, selector)]
     left_behind = [manifest for manifest in listed if _is_left_behind(manifest, owner)]
@@ -64,6 +67,19 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
         _own(kube, owner, manifest, earlier.metadata.uid)
     log.info("%s/%s: took over %d objects without an owner", owner.namespace, owner.name, len(left_behind))
     return None
+
+
+def note_restore(kube: Kube, owner: Owner, federation: Federation) -> None:
+    """Give a restore an ID for the controller, which cannot tell a snapshot from its own volume. Raises KubeError.
+
+    The ID replaces the controller's pod, so it is left out if there are neither sites to admit nor a budget to report.
+    """
+    spec = federation.spec
+    if spec.differential_privacy is None and not any(group.external for group in spec.learner_groups):
+        return
+    name = names.controller_name(owner.name)
+    meta = {"name": name, "namespace": owner.namespace, "annotations": {RESTORE_ANNOTATION: str(uuid4())}}
+    kube.overwrite({"kind": "ConfigMap", "metadata": meta})
 
 
 def with_identity(kube: Kube, owner: Owner) -> Owner:

@@ -137,6 +137,7 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
             ControllerVariable.STATE_DIR: pod.STATE_DIRECTORY,
             ControllerVariable.ADOPT_STATE: "true" if spec.storage.existing_claim else None,
             ControllerVariable.CONTINUE_BEFORE: edition.annotations.get(CONTINUE_ANNOTATION),
+            ControllerVariable.RESTORE_ID: edition.restore_id,
             ControllerVariable.SOURCE_SHA256: edition.source.sha256 if edition.source else None,
             ControllerVariable.CODE_FOLDERS: _learner_code(federation, edition).import_path,
             ControllerVariable.GRPC_ADDRESS: f"0.0.0.0:{names.GRPC_PORT}",

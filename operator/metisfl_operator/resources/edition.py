@@ -12,6 +12,8 @@ from metisfl_operator.resources.source import SourceConfigMap
 SOURCE_ANNOTATION = f"{API_GROUP}/source-sha256"
 IMAGE_CHANGES_ANNOTATION = f"{API_GROUP}/image-changes"
 CONTINUE_ANNOTATION = f"{API_GROUP}/continue-before"
+RESTORE_ANNOTATION = f"{API_GROUP}/restore-id"
+"""On the controller's ConfigMap: the ID of the latest restore."""
 
 
 @dataclass(frozen=True)
@@ -24,6 +26,9 @@ class Edition:
 
     image_changes: int = 0
     """How often the learners' images have changed. A pod's own image would not tell, as webhooks may rewrite it."""
+
+    restore_id: str | None = None
+    """The ID of the latest restore. Only the controller gets it."""
 
     @property
     def annotations(self) -> dict[str, str]:

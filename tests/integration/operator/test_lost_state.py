@@ -6,7 +6,8 @@ import pytest
 
 from metisfl.api import FederationState, GlobalModel
 from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis
-from tests.integration.operator.editions import look
+from tests.integration.operator.editions import look, pod_spec
+from tests.integration.operator.orphans import orphan
 from tests.integration.operator.world import PODS
 from tests.support.waiting import eventually
 
@@ -165,3 +166,28 @@ def test_a_group_reports_its_loss_to_the_parent_and_enrols_again(world):
     reconcile_both()
     assert first != instance() == world.controller.announced["a-0"]
     assert world.condition("LearnersReady")[1] != "StateLost"
+
+
+def test_the_controller_of_a_study_with_sites_is_told_of_each_restore(world):
+    def restore_id():
+        variables = pod_spec(world, "demo-controller")["containers"][0]["env"]
+        return {each["name"]: each.get("value") for each in variables}.get("METISFL_RESTORE_ID")
+
+    groups = [{"name": "a", "replicas": 2}, {"name": "b"}, {"name": "site", "external": True, "maxLearners": 1}]
+    spec = {"learnerGroups": groups, "privacy": {"secureAggregation": {"type": "None"}}}
+    world.start(**spec)
+    has_trained(world, 3)
+    assert restore_id() is None
+
+    delete_claim(world)
+    look(world)
+    retry(world)
+    after_retry = restore_id()
+    assert after_retry is not None
+    look(world)
+    assert restore_id() == after_retry
+
+    orphan(world)
+    world.federate(**spec)
+    look(world)
+    assert restore_id() not in (None, after_retry)

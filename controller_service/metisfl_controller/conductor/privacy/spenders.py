@@ -32,6 +32,8 @@ class Spenders:
         self._unreported: Counter[str] = Counter()
         """How many more trainings each learner was sent than it has reported since it joined."""
         self._interrupted: set[str] = set()
+        self._have_reported: set[str] = set()
+        """The learners that have reported their ε to this process."""
         self.has_begun = False
         """Whether a learner may have spent anything on a task."""
 
@@ -83,10 +85,17 @@ class Spenders:
         """Record the ε that a learner has reported with an update, and that this training is now accounted for."""
         self._unreported[learner] = max(self._unreported[learner] - 1, 0)
         self._interrupted.discard(learner)
+        if epsilon:
+            self._have_reported.add(learner)
         for names in self._earlier_names.values():
             names.discard(learner)  # It still has its state directory.
         if epsilon > self[learner].epsilon:
             self._set(learner, replace(self[learner], epsilon=epsilon))
+
+    @property
+    def have_all_reported(self) -> bool:
+        """Whether every known learner has reported its ε to this process."""
+        return self._known.keys() <= self._have_reported
 
     def earlier_names(self, learner: str) -> Iterator[str]:
         """Return the names that a late learner may have had before: those that have not reported since it joined."""

@@ -29,6 +29,8 @@ from metisfl_controller.state.parts.stored_warnings import StoredWarnings
 from metisfl_controller.state.privacy import Spent
 from metisfl_controller.state.store import Store
 
+_UNTIL_REPORTED = "the run was restored from a backup, and not every site has reported its ε since"
+
 
 @dataclass(frozen=True)
 class PlannedRound:
@@ -135,6 +137,31 @@ class PrivacyAccount:
                 self.cannot_know("learners may have spent more than the continued archive or claim records")
 
         await self.divide(sources)
+
+    async def restored(self, spec: FederationSpec) -> None:
+        """Record that more may have been spent after the backup from which the run continues. Raises StateError.
+
+        Only external sites can report that later: other learners' records may have been restored, too, and sites do
+        not report the cost of private metrics.
+        """
+        if self._spec is None or spec.parent is not None:  # A group's parent has the ε that the group has reported.
+            return
+        only_sites = all(group.external for group in spec.training_groups)
+        if only_sites and self.noise.facts.at_learners and not self._spec.private_evaluations:
+            self.cannot_know(_UNTIL_REPORTED)
+        else:
+            self.cannot_know("the run was restored from a backup, which lacks what was spent after it")
+        await self._warnings.save()
+
+    def _withdraw_restore(self) -> None:
+        """Remove the reason that ends with the sites' reports."""
+        reasons = self._warnings.unknown_privacy.split("; ")
+        reasons.remove(_UNTIL_REPORTED)
+        if reasons:
+            self._warnings.add(WarningReason.EARLIER_PRIVACY_UNKNOWN, "; ".join(reasons))
+        else:
+            self._warnings.withdraw(WarningReason.EARLIER_PRIVACY_UNKNOWN, "")
+        self._update_gauges()
 
     async def divide(self, sources: Sources) -> None:
         """Record how the data is divided, and warn if that moves rows that learners have trained on. Raises
@@ -260,6 +287,8 @@ class PrivacyAccount:
             if not self._saving:
                 self._saving = True
                 self._background.start(self._store_thread.run(self._save))
+        if _UNTIL_REPORTED in self._warnings.unknown_privacy.split("; ") and self._spenders.have_all_reported:
+            self._withdraw_restore()
 
     def plan_round(self, plan: Plan, version: int) -> bool:
         """Return whether the budget allows a round from this version.

@@ -12,6 +12,7 @@ from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
+from metisfl_controller.state.parts.stored_warnings import StoredWarnings
 from metisfl_controller.state.privacy import Spent
 
 STUDY = {"columns": [{"name": "age", "min": "0", "max": "100"}], "statistics": "Private"}
@@ -21,7 +22,7 @@ COST = divergences(0.1, 1.5, 30)
 class Run:
     """An account whose first learner, clinic-0, has joined."""
 
-    def __init__(self, privacy=None, **fields):
+    def __init__(self, privacy=None, warnings=None, **fields):
         self.spec = FederationSpec.model_validate(
             {
                 "learner": {"entrypoint": "learner:Site"},
@@ -33,7 +34,7 @@ class Run:
         )
         self.store_thread = Mock()
         self.membership = Mock(contributions={})
-        self.warnings = Mock(unknown_privacy="", save=AsyncMock())
+        self.warnings = warnings or Mock(unknown_privacy="", save=AsyncMock())
         self.account = PrivacyAccount(
             self.spec,
             found=MagicMock(spent_before=Spent(), earlier_uids=()),
@@ -136,3 +137,15 @@ async def test_a_removed_group_moves_no_rows_if_it_returns_with_its_own_data(fil
         await run.account.divide(Sources.on_one_machine(spec, PartitionPlan.of(first)))
     assert ("held-out rows may have been trained on" in run.unknown) == have_moved
     assert ("rows have moved" in run.unknown) == have_moved
+
+
+@pytest.mark.parametrize("has_own_learners", [False, True])
+async def test_after_a_restore_epsilon_is_a_lower_bound_until_all_sites_have_reported(has_own_learners):
+    groups = [{"name": "clinic", "external": True, "maxLearners": 3}, {"name": "lab"}]
+    run = Run(warnings=StoredWarnings(AsyncMock(), Mock()), learnerGroups=groups if has_own_learners else groups[:1])
+    run.account.joined("clinic-1", run.spec)
+    await run.account.restored(run.spec)
+    run.train("clinic-0")
+    assert "restored from a backup" in run.account.document.unknown
+    run.train("clinic-1")
+    assert bool(run.account.document.unknown) == has_own_learners
