@@ -331,7 +331,7 @@ class TableAccess:
             record_magnitudes(self._magnitudes_file, self.splitting.uids[0], site.magnitudes())
         used_rows = self.first_rows
         assert used_rows is not None
-        raise StatisticsNeeded(site, lambda: used_rows, varies=site.varies)
+        raise StatisticsNeeded(site, lambda: used_rows, varies=site.varies, persons=site.persons)
 
     def _prepare(self, spec: TableSpec, site: SiteRows, warn: Warn) -> Table:
         """Build the model's inputs with the given preparation or the statistics, and record their names."""

@@ -46,6 +46,11 @@ class SiteRows:
     def rows(self) -> int:
         return self._units.shares()[0] if self.table.is_private else len(self.split.counted)
 
+    @property
+    def persons(self) -> int | None:
+        """The number of persons in the rows of the statistics, or None if the table names none."""
+        return None if self.table.person is None else len(set(self.split.names[self.split.counted].tolist()))
+
     def count_rows(self) -> int:
         return self.rows
 

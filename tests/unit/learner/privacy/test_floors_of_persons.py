@@ -5,6 +5,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from metisfl.disclosure.persons import histogram
@@ -15,7 +16,11 @@ from metisfl.sites.settings import SiteSettings
 from metisfl_learner.context.persons import PersonIds
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.tables.access import TableAccess
+from metisfl_learner.tables.contribution import StatisticsNeeded
+from metisfl_learner.tasks.execution import context_of
 from metisfl_learner.terms import Terms
+from tests.unit.learner.privacy.policy_terms import LOG
 
 EXTERNAL = SiteSettings(is_external=True)
 LOSS = [{"name": "loss", "value": 0.3}]
@@ -53,9 +58,16 @@ def test_so_do_statistics_without_masks():
     table = json.dumps({"columns": [{"name": "age"}], "person": "id", "statistics": "Only"})
     terms = Terms.of(pb.JoinResponse(codec=model_pb2.CODEC_FLOAT32, table=table))
     gate = Gate(SiteSettings(is_external=True, allows_plain_updates=True))
-    gate.accept_persons_in_sums(terms, 11)
+
+    def contribute(persons):
+        context = context_of(terms, LOG, TableAccess(table), state_dir=None, fixed_seeds=True, parameters={})
+        with pytest.raises(StatisticsNeeded) as needed:
+            context.table(pd.DataFrame({"age": range(100), "id": np.arange(100) % persons}), held_out=0)
+        gate.accept_persons_in_sums(terms, needed.value.persons)
+
+    contribute(11)
     with pytest.raises(PolicyError, match="minExamples"):
-        gate.accept_persons_in_sums(terms, 10)
+        contribute(10)
 
 
 def test_a_person_in_two_tables_counts_once_and_declared_ids_come_first():
