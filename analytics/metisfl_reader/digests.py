@@ -107,7 +107,8 @@ def value_digests(columns: Columns, names: Iterable[str], rows: int) -> Digests:
             column = _of_words(pa.array(values, pa.large_string()))
         else:
             column = _of_numbers(values, np.float32)
-        return column * (_of_words(pa.array([name]))[0] | np.uint64(1))
+        column *= _of_words(pa.array([name]))[0] | np.uint64(1)
+        return column
 
     return sum(in_threads(hash_column, names, rows), np.zeros(rows, np.uint64))
 

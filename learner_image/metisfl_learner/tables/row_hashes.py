@@ -86,7 +86,7 @@ class HashedTables:
             is_distinctive = expected_twins((columns[name][used] for name in names), len(used)) < FEW_TWINS
             table = _joined([hashes[used], hashes[held_out]])
             is_recognisable = is_distinctive.any() or len(np.unique(table)) >= _LEAST_DISTINCT
-            tables = _joined([table.sum(keepdims=True)] if is_recognisable else [])
+            tables = np.array([table.sum()] if is_recognisable else [], np.uint64)
             self._used[int(hashes[used].sum())] = RowHashes(hashes[used[is_distinctive]], tables), len(used)
 
     @property
