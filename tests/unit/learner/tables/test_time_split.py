@@ -232,8 +232,9 @@ def test_a_steward_sees_the_date_and_the_refusal_before_approving(tmp_path):
     policy = PolicySpec.model_validate(ALLOWED | {"dataset": "visits"})
     file = PolicyFile(api_version="metisfl.dev/v1alpha1", kind="SitePolicy", spec=policy, approved=offered)
     policy_json = file.model_dump_json(by_alias=True, exclude_none=True)
-    exception, (similar,), _ = findings(policy_json, {"data": str(tmp_path / "visits.csv")}, str(site.record.folder))
-    assert "differ by 3 persons" in similar
+    parameters = {"data": str(tmp_path / "visits.csv")}
+    exception, (refusal,), _, _ = findings(policy_json, parameters, str(site.record.folder))
+    assert "differ by 3 persons" in refusal
     excepting = ALLOWED | {"rowSetExceptions": [exception]}
     site.join(json.loads(offered.declaration), excepting, source=tmp_path / "visits.csv")
 
