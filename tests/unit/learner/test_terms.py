@@ -14,6 +14,7 @@ CONNECTION = {
     "frozen_scales": True,
     "widens_16_bits": True,
     "has_contributed": True,
+    "needs_storage": True,
     "has_sites": True,
     "sends_model": True,
     "accept": ["UnitsDiffer"],
