@@ -1,0 +1,1 @@
+"""Compares the project for conversations with plain training. `__main__` says how."""
