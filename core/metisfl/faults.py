@@ -39,8 +39,8 @@ class Fault(StrEnum):
     """Learners or evaluators report metrics, but not the one that spec.termination or evaluation.best depends on. If
     this is accepted, that setting has no effect."""
     UNITS_DIFFER = "UnitsDiffer"
-    """One numeric input of a site is many times larger or smaller than at the other sites, while the other inputs and
-    the outcome agree. A repair needs a new run."""
+    """One numeric input of a site is many times larger or smaller than at the other sites, or in Celsius instead of
+    Fahrenheit, while the other inputs and the outcome agree. A repair needs a new run."""
     ROWS_LOST = "RowsLost"
     """A site would not use a part of its data: rows between stray quotation marks, a second sheet with nearly the same
     columns, or more than 5 % of its images, which cannot be read."""
@@ -98,8 +98,8 @@ class Fault(StrEnum):
     TARGET_REPEATED = "TargetRepeated"
     """An input only repeats the target, so the metrics say nothing about predictions. `metisfl new` finds this."""
     TARGET_VALUES_DIFFER = "TargetValuesDiffer"
-    """The sites' files share no value of the target, so one class may have several spellings. `metisfl new` finds
-    this."""
+    """The sites' files share no value of the target, or have two pairs of numbers such as 0/1 and 1/2, so one class
+    may have several spellings. `metisfl new` finds this."""
     DATE_MOVED_BACK = "DateMovedBack"
     """`table.time.heldOutFrom` is earlier than that of the initial model, so held-out rows may have been trained on.
     A repair needs a new run."""

@@ -85,7 +85,11 @@ from metisfl_cli.shared_persons import PERSONS_SHARED, refuse_shared_persons
     "person in an image's path, such as ill/patient17_2.png. No person is then both trained on and held out.  "
     "[default: the persons that the command finds]",
 )
-@click.option("--no-person", is_flag=True, help="Look for no persons, and hold out single rows or images.")
+@click.option(
+    "--no-person",
+    is_flag=True,
+    help="Look for no persons, and hold out single rows or images. A table with texts needs this or --person.",
+)
 @click.option(
     "--time",
     metavar="COLUMN",
@@ -176,7 +180,7 @@ def new(
       metisfl new heart --data north.csv --data south.csv --target disease
       metisfl new heart --data heart.csv --target disease --epsilon 3
       metisfl new visits --data days.csv --target visits --time day
-      metisfl new tickets --data tickets.jsonl --target team --text message
+      metisfl new tickets --data tickets.jsonl --target team --text message --person customer
       metisfl new assistant --data north.jsonl --data south.jsonl --pretrained
       metisfl new moved --from my-flower-app --sites 10
     """
