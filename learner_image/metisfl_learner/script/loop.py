@@ -386,7 +386,7 @@ class Loop:
 
     def _send_warnings(self, model: ScriptModel) -> None:
         if problem := unlisted_files.module_problem():
-            model.warnings[unlisted_files.REASON] = problem
+            model.warnings["FileNotListed"] = problem
         if model.warnings:
             self._exchange.write(warnings_name(self._rank), model.warnings)
 

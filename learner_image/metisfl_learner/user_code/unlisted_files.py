@@ -15,8 +15,6 @@ from metisfl.text import listed
 from metisfl.variables import LearnerVariable
 from metisfl_learner.learner import LearnerContext
 
-REASON = "FileNotListed"
-
 
 def watch() -> set[str]:
     """Begin to note which of the unlisted files are read. Returns the names of those read so far."""
@@ -29,7 +27,7 @@ def warn_if_read(context: LearnerContext) -> None:
         warn_if_imported(context)
     else:
         context.warn(
-            REASON,
+            "FileNotListed",
             f"the code reads {listed(sorted(watch()))}, of which the run keeps no copy; list what the model needs in "
             "learner.files, and keep data in a folder `data`",
         )
@@ -37,7 +35,7 @@ def warn_if_read(context: LearnerContext) -> None:
 
 def warn_if_imported(context: LearnerContext) -> None:
     if problem := module_problem():
-        context.warn(REASON, problem)
+        context.warn("FileNotListed", problem)
 
 
 def module_problem() -> str:
