@@ -262,7 +262,7 @@ def conclude(
     record = record.model_copy(
         update={
             "final": outcome.final,
-            "ending": outcome.message or outcome.reason,
+            "ending": _stored_ending(outcome),
             "warnings": warnings,
             "document": record.document.model_copy(update={"warnings": warnings, "fault": outcome.fault}),
             "restarts": restarts,
@@ -303,6 +303,13 @@ def _ending(document: FederationDocument | None, failure: Failure | None, unsave
         # The run has not ended, so that resuming it saves the model.
         return unfinished(reason="ModelNotSaved", message=unsaved, failed_process=outcome.failed_process)
     return outcome
+
+
+def _stored_ending(outcome: Outcome) -> str:
+    """Return the text for the status and the report. It quotes no learner's log, which may have private details."""
+    if outcome.failed_process and outcome.reason == outcome.fault:
+        return f"{outcome.fault}: {outcome.message}; for the remedy, read logs/{outcome.failed_process.log.name}"
+    return outcome.message or outcome.reason
 
 
 def _write_results(folder: RunFolder, record: RunRecord, write_report: ReportWriter) -> None:

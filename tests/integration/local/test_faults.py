@@ -41,6 +41,7 @@ def test_a_stopped_run_continues_with_a_caveat_once_its_fault_is_accepted(start_
     assert "Traceback" not in said
     assert "ProcessFailed" not in said
     assert FolderRun(stopped.output).faults() == RunFaults(Fault.UNITS_DIFFER)
+    assert "UnitsDiffer: " in FolderRun(stopped.output).status_lines()[0]
 
     resumed = start_real(*options, "--resume", "--set=accept=[UnitsDiffer]")
     assert resumed.finish()[0] == 0, resumed.printed()

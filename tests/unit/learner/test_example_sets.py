@@ -250,6 +250,14 @@ def test_learners_may_share_only_held_out_examples(tmp_path, train, test, expect
     assert not second.warnings.messages
 
 
+@pytest.mark.parametrize("order", [1, -1])
+def test_the_remedy_for_an_evaluator_does_not_depend_on_who_starts_first(tmp_path, order):
+    first, second = [described(X[:80], X[160:]), described(None, X)][::order]
+    compare_with_peers(first, context(), tmp_path)
+    with pytest.raises(FaultError, match="give the evaluator other examples"):
+        compare_with_peers(second, replace(context(), learner_id="site-1"), tmp_path)
+
+
 def test_only_a_training_in_the_same_federation_is_compared(tmp_path):
     def restart(seed, uid="uid"):
         site = accepting(replace(context(), federation_uid=uid), "HeldOutExamplesTrained")

@@ -43,10 +43,12 @@ def decide_learner(exit_code: int, restarts: int) -> Restart | Fatal:
     return _restart_or_give_up(why, restarts)
 
 
-def decide_evaluator(exit_code: int, restarts: int) -> Restart | Abandon:
-    """Decide about an evaluator as about a learner, except that the run can continue without it."""
+def decide_evaluator(exit_code: int, restarts: int) -> Verdict:
+    """Decide about an evaluator as about a learner, except that only a fault ends the run."""
     verdict = decide_learner(exit_code, restarts)
-    return Abandon(verdict.why) if isinstance(verdict, Fatal) else verdict
+    if isinstance(verdict, Fatal) and exit_code != LearnerExit.FAULT:
+        return Abandon(verdict.why)
+    return verdict
 
 
 def decide_controller(exit_code: int, restarts: int) -> Restart | Fatal:

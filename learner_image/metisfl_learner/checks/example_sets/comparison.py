@@ -67,6 +67,8 @@ def compare_with_peer(examples: LearnerExamples, peer: LearnerExamples, name: st
             f"this learner and {name} train on the same examples, which therefore count several times; {remedy}",
         )
     if shared_examples(examples.test, peer.train) or shared_examples(peer.test, examples.train):
+        if not (examples.train.count and peer.train.count):
+            remedy = "give the evaluator other examples, or for a table, set its parameter table.evaluateOn to heldOut"
         context.stop_unless_accepted(
             Fault.HELD_OUT_EXAMPLES_TRAINED,
             f"of this learner and {name}, one trains on examples that the other holds out, so the metrics are too "

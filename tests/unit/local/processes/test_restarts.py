@@ -49,3 +49,7 @@ def test_the_run_goes_on_without_an_evaluator_that_failed() -> None:
     assert isinstance(decide_evaluator(-9, 0), Restart)
     assert decide_evaluator(4, 0) == Abandon("its code raised an error (exit status 4)")
     assert isinstance(decide_evaluator(-9, MAX_RESTARTS), Abandon)
+
+
+def test_a_fault_that_an_evaluator_finds_ends_the_run() -> None:
+    assert decide_evaluator(11, 0) == Fatal("it has found a fault that would make the result wrong (exit status 11)")
