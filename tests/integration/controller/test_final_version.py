@@ -152,6 +152,20 @@ async def test_the_run_says_what_has_happened_to_the_loss(tmp_path, held_out, tr
     assert (found, diagnosis in messages) == (state, True)
 
 
+async def test_a_model_whose_first_version_is_its_best_has_overfitted_if_the_training_loss_falls(tmp_path):
+    class Memorising(Small):
+        def train(self, weights, task):
+            return TrainingResult({"w": weights["w"] + 1}, 50, metrics={"train_loss": (0.58, 0.15)[task.round - 1]})
+
+        def evaluate(self, weights):
+            return Evaluation(1, {"loss": (0.38, 1.15, 1.31)[round(weights["w"][0])]})
+
+    best = {"best": {"metric": "loss", "goal": "Minimise"}}
+    state, _, messages = await verdict(tmp_path, [Memorising] * 2, evaluation=best)
+    assert state == "Failed"
+    assert "1.15 at version 1, while the training loss has fallen to 0.15: the model has overfitted" in messages
+
+
 @pytest.mark.parametrize(
     ("codec", "spec"),
     [

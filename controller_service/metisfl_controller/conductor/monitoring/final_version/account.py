@@ -114,7 +114,7 @@ class Account:
         elif self.keeps_earlier_updates or self.spends_privacy:
             advice = "check whether these learners are away or slow"
         else:
-            advice = "to include them, continue the run for another round"
+            advice = "to include them, continue the run for another round, unless their training fails"
 
         version = f"the {'final' if is_final else 'best'} version {self.version}"
         if any(self.entries[name].rounds for name in names):

@@ -1,6 +1,7 @@
 """Finds out whether the run's result has diverged."""
 
 from dataclasses import dataclass
+from functools import partial
 
 from metisfl.api.warnings import WarningReason
 from metisfl.text import number
@@ -11,6 +12,7 @@ from metisfl_controller.conductor.monitoring.final_version.divergence import (
     loss_name,
 )
 from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.parts.evaluations import Evaluations
 from metisfl_controller.state.parts.store_thread import StoreThread
 from metisfl_controller.state.records import RoundRecord
@@ -30,14 +32,13 @@ class FinalReview:
 
     async def review(self, version: int) -> str:
         """Return the evidence that this version has diverged, or an empty text. A mere suspicion becomes a warning."""
-        # Read only the first round and the one that has created this version.
-        rounds = await self.store_thread.read(lambda history: [*history.rounds(0, 1), *history.rounds(version - 1, 1)])
+        rounds = await self.store_thread.read(partial(_compared_rounds, version=version))
         if not rounds:
             return ""
         if missing := self._missing_loss_message(version):
             return missing
 
-        message = self._divergence_message(rounds[0], rounds[-1])
+        message = self._divergence_message(*rounds)
         verdicts = {
             has_doubled(self.evaluations.evaluator_metrics, version, same_learners=True),
             has_doubled(self.evaluations.version_metrics, version, same_learners=self._has_same_learners),
@@ -68,7 +69,7 @@ class FinalReview:
                 return f"no learner has reported a finite {names[0]} for version {version}, so {_UNUSABLE}"
         return ""
 
-    def _divergence_message(self, first: RoundRecord, last: RoundRecord) -> str:
+    def _divergence_message(self, first: RoundRecord, last: RoundRecord, newest: RoundRecord) -> str:
         """Return a message if the loss has risen too far up to the round `last`, or else an empty text.
 
         Without a held-out loss, the training loss is judged instead.
@@ -85,6 +86,8 @@ class FinalReview:
         if not rise:
             return ""
 
+        # The best version of a model that overfits at once is the first, so only later rounds show the cause.
+        training_loss = TrainingLoss.of(first.training_means, newest.training_means)
         if training_loss is not None and training_loss.last < training_loss.first / 2:
             advice = "use an earlier version, which evaluation.best can keep"
             if self.plan.keeps_best:
@@ -94,3 +97,10 @@ class FinalReview:
                 f"overfitted, or the learning rates or the noise are too high; {advice}"
             )
         return f"{rise}, so {_UNUSABLE}"
+
+
+def _compared_rounds(history: HistoryReader, version: int) -> tuple[RoundRecord, RoundRecord, RoundRecord] | None:
+    """Return the first round, the one that has created `version`, and the newest one; None before the first round."""
+    versions = (1, version, history.newest_number() or version)
+    rounds = [record for each in versions for record in history.rounds(each - 1, 1)]
+    return (rounds[0], rounds[1], rounds[-1]) if len(rounds) > 1 else None
