@@ -19,6 +19,9 @@ FOLDER = "row-hashes"
 EARLIER = "earlier"
 """The subfolder with a copy of the hashes of the run whose model was the initial one."""
 
+TREES = "trees"
+"""The subfolder that has a folder of hashes for each analysis of boosted trees, under the name of the analysis."""
+
 _KEY_FILE = "row-hashes.key"
 _KEY_BYTES = 32
 

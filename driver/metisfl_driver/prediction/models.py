@@ -465,6 +465,8 @@ def _code_of(
     folder = result.provenance.folder
     own = [folder.source] if folder and folder.source.is_dir() else []
     reads.expected |= {path.resolve() for path in (*own, result.model) if path}
+    if folder:
+        reads.expected.add(folder.row_hashes.resolve())  # `evaluate` reads them while the model is loaded.
     reads.watched = [result.project.resolve(), Path.cwd()]
     if not is_kept:
         # A project's file of that name replaces a stored class that this Python cannot run.
@@ -520,8 +522,11 @@ def _why_no_scores(preparation: Preparation, classes: Sequence[str]) -> str:
     return "" if classes == preparation.classes else "its classes are not the declared values of its target"
 
 
-def _trees(result: StoredResult, parameters: Mapping[str, str], name: str | None, notify: Notify) -> TableModel:
-    """Return the boosted trees of the analysis `name`, which may be left out if only one analysis has trees."""
+def chosen_trees(result: StoredResult, name: str | None) -> tuple[str, TreesResult]:
+    """Return the name and the result of an analysis of boosted trees. Raises PredictionError.
+
+    `name` may be left out if only one analysis has trees.
+    """
     forests = {key: each for key, each in result.analyses.items() if isinstance(each, TreesResult) and each.model}
     if not forests:
         raise PredictionError(f"{result.name} has neither a trained model nor boosted trees")
@@ -529,7 +534,11 @@ def _trees(result: StoredResult, parameters: Mapping[str, str], name: str | None
         (name,) = forests
     if name is None or name not in forests:
         raise PredictionError(f"choose the boosted trees with --analysis; {result.name} has {listed(forests)}")
-    forest = forests[name]
+    return name, forests[name]
+
+
+def _trees(result: StoredResult, parameters: Mapping[str, str], analysis: str | None, notify: Notify) -> TableModel:
+    name, forest = chosen_trees(result, analysis)
     model = forest.model or {}
 
     settings = result.settings

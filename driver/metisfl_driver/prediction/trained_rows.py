@@ -7,10 +7,10 @@ from pathlib import Path
 import numpy as np
 
 from metisfl.faults import Fault, stop_message
-from metisfl.host.row_hashes import EARLIER, read_key
+from metisfl.host.row_hashes import EARLIER, TREES, read_key
 from metisfl.sites.row_sets import keyed_ids
 from metisfl_driver.prediction import Notify, PredictionError
-from metisfl_driver.prediction.models import ModelRequest
+from metisfl_driver.prediction.models import ModelRequest, chosen_trees
 from metisfl_learner.checks.example_sets.table_rows import describe_trained
 
 _FAULT = Fault.HELD_OUT_EXAMPLES_TRAINED
@@ -26,12 +26,15 @@ class TrainedRowCheck:
 
     @classmethod
     def of(cls, request: ModelRequest) -> TrainedRowCheck | None:
-        """Return the check, or None if this machine has no hashes for the model."""
+        """Return the check, or None if this machine has no hashes for the model. Raises PredictionError."""
         provenance = request.result.provenance
         if provenance.folder is None or (key := read_key()) is None:
             return None
         folder = provenance.folder.row_hashes
-        if provenance.version == 0:
+        if request.result.model is None:
+            name, _ = chosen_trees(request.result, request.analysis)
+            folder = folder / TREES / name
+        elif provenance.version == 0:
             folder /= EARLIER
         return cls(folder, key, _FAULT in request.accept) if folder.is_dir() else None
 

@@ -29,6 +29,7 @@ from metisfl_learner.checks.example_sets.records import TrainedExamples, compare
 from metisfl_learner.checks.example_sets.table_rows import (
     compare_counted_rows,
     compare_with_initial_model,
+    keep_rows_of_trees,
     keep_trained_rows,
 )
 from metisfl_learner.connection.certificates import CertificateStore
@@ -378,6 +379,8 @@ def _prepare(
         if hashed and hashed.used_count and settings.fingerprints_dir:
             with _faults_end_learner():
                 compare_counted_rows(hashed.used, context, settings.fingerprints_dir)
+        if hashed and hashed.key and settings.row_hashes_dir:
+            keep_rows_of_trees(hashed, context, settings.row_hashes_dir)
         raise
 
     persons = prepared.description.persons

@@ -233,8 +233,6 @@ class TableAccess:
         spec = read_table(self.declaration)
         rows = self._file_rows(file, spec, options, log, warn)
         self._keep(rows, file, options)
-        if self.hashed is not None:
-            self.hashed.add(rows.columns, list(rows.columns), np.arange(len(rows.numbers)), held_out=np.arange(0))
         settings = AnalysisSettings(
             declaration=self.declaration,
             analyses=self.analyses,
@@ -246,7 +244,11 @@ class TableAccess:
             path=_path_of(file),
             group=self.group,
         )
-        return AnalysedRows(settings, spec, rows, log, warn)
+        analysed = AnalysedRows(settings, spec, rows, log, warn)
+        if self.hashed is not None:
+            self.hashed.add(rows.columns, list(rows.columns), np.arange(len(rows.numbers)), held_out=np.arange(0))
+            self.hashed.trees = analysed.hash_rows_of_trees(self.hashed.key)
+        return analysed
 
     def _withheld_columns(self, site: SiteRows) -> list[str]:
         """Return the columns that the statistics lack from this site, of which the controller has already warned."""

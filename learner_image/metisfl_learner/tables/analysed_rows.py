@@ -31,6 +31,7 @@ from metisfl_analyses.sums import Census, CensusOf, Sizes, Step, read_asked
 from metisfl_learner.exits import FaultError
 from metisfl_learner.tables.group_rows import GroupRows
 from metisfl_learner.tables.other_unit import report_other_unit, warn_of_suspects
+from metisfl_learner.tables.row_hashes import HashedTables
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Share, Splitting
 from metisfl_reader.derivation import Derivation
@@ -136,6 +137,16 @@ class _Selection:
         present = {name: used & rows.complete(name) for name in analysis.columns}
         return {name: self._in_split(analysis, [mask])[0] for name, mask in present.items() if (mask != used).any()}
 
+    def hash_rows(self, analysis: Analysis, key: bytes | None) -> HashedTables:
+        """Return the hashes of the rows that an analysis trains on or holds out, in the columns that it reads."""
+        rows = self.rows(analysis)
+        used = analysis.used(rows)
+        trained, held_out = map(np.flatnonzero, self._in_split(analysis, [used & ~rows.held_out, used & rows.held_out]))
+        columns = {name: self._derivation.evaluation.column(name) for name in analysis.columns}
+        hashed = HashedTables(key)
+        hashed.add(columns, list(columns), trained, held_out)
+        return hashed
+
     def _in_split(self, analysis: Analysis, row_sets: Sequence[RowSet]) -> list[RowSet]:
         """Convert masks over the rows that the analysis gets into masks over all rows of the split."""
         sets = np.zeros((len(row_sets), len(self.kept)), np.bool_)
@@ -214,6 +225,14 @@ class AnalysedRows:
         if self._used_rows is None:
             self._used_rows = self._find_used_rows()
         return self._used_rows
+
+    def hash_rows_of_trees(self, key: bytes | None) -> dict[str, HashedTables]:
+        """Return the hashes of the rows of each analysis of boosted trees, by its name."""
+        return {
+            name: self._own.hash_rows(analysis, key)
+            for name, analysis in self._analyses.items()
+            if analysis.spec.type is AnalysisType.BOOSTED_TREES
+        }
 
     def count_rows(self) -> int:
         return self.rows

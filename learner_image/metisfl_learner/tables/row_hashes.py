@@ -70,6 +70,9 @@ class HashedTables:
     key: bytes | None = field(repr=False)
     """None if the user has no home for a key. The hashes must then not outlast the run."""
 
+    trees: dict[str, HashedTables] = field(default_factory=dict)
+    """The rows of each analysis of boosted trees, by its name. Each has its own columns."""
+
     _used: dict[int, tuple[RowHashes, int]] = field(default_factory=dict)
     _held_out: dict[int, Hashes] = field(default_factory=dict)
 

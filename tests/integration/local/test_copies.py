@@ -1,6 +1,8 @@
 """Local runs and `evaluate` notice a copy of a table under another name."""
 
 import inspect
+import subprocess
+import sys
 
 import numpy as np
 import pandas as pd
@@ -45,7 +47,8 @@ def test_a_model_is_not_scored_on_its_training_rows(tmp_path, capsys):
     }
     metisfl.run(federation(["a"], **spec), output="january", progress=False)
 
-    metisfl.evaluate("january", "new.csv")
+    command = subprocess.run([sys.executable, "-m", "metisfl", "evaluate", "january", "new.csv"], capture_output=True)
+    assert (command.returncode, command.stderr) == (0, b"using january/model.safetensors\n")
     with pytest.raises(metisfl.PredictionError, match=r"HeldOutExamplesTrained: .* rows of copy\.csv \(2\d\d of 300\)"):
         metisfl.evaluate("january", "copy.csv")
     metisfl.evaluate("january", "copy.csv", accept=["HeldOutExamplesTrained"])
@@ -60,3 +63,18 @@ def test_an_analysis_counts_no_row_twice():
     spec = {"table": {"columns": COLUMNS}, "analyses": [{"name": "all", "type": "Table"}]}
     with pytest.raises(metisfl.RunError, match=r"RowsRepeated: this learner and (a|copy)-0 have the same rows"):
         metisfl.run(federation(["a", "copy"], **spec), output="stopped", progress=False)
+
+
+def test_boosted_trees_are_not_scored_on_their_training_rows():
+    for name in ("a", "copy", "new"):
+        rows = pd.read_csv(f"{name}.csv")
+        rows.assign(ward=rows.x.round().map({0: "north", 1: "south"}), z=rows.x + rows.y).to_csv(f"{name}.csv")
+    columns = [*COLUMNS, {"name": "z"}, {"name": "ward", "type": "Category", "values": ["north", "south"]}]
+    trees = {"type": "BoostedTrees", "outcome": "y", "terms": ["x", "ward"], "trees": 1, "maxDepth": 1}
+    analyses = [{"name": "high", "where": "x > 0", **trees}, {"name": "all", **trees}]
+    metisfl.run(federation(["a"], table={"columns": columns}, analyses=analyses), output="grown", progress=False)
+
+    metisfl.evaluate("grown", "new.csv", analysis="all")
+    for analysis, count in (("all", r"2\d\d of 300"), ("high", r"1\d\d of 1\d\d")):
+        with pytest.raises(metisfl.PredictionError, match=rf"HeldOutExamplesTrained: .* copy\.csv \({count}\)"):
+            metisfl.evaluate("grown", "copy.csv", analysis=analysis)

@@ -9,12 +9,12 @@ from pathlib import Path
 import numpy as np
 
 from metisfl.faults import Fault
-from metisfl.host.row_hashes import EARLIER
+from metisfl.host.row_hashes import EARLIER, TREES
 from metisfl_learner.checks.example_sets.comparison import shared_examples
 from metisfl_learner.checks.example_sets.description import ExampleSet
 from metisfl_learner.checks.example_sets.records import failures_logged, peer_files
 from metisfl_learner.learner import LearnerContext
-from metisfl_learner.tables.row_hashes import Hashes, RowHashes
+from metisfl_learner.tables.row_hashes import HashedTables, Hashes, RowHashes
 
 _SUFFIX = ".rows"
 
@@ -66,10 +66,25 @@ def compare_counted_rows(counted: RowHashes, context: LearnerContext, folder: Pa
 
 def keep_trained_rows(hashes: RowHashes, context: LearnerContext, folder: Path) -> None:
     """Store a learner's hashes in its run's `folder`, with those from before a restart. Raises as `RowHashes.load`."""
-    file = folder / f"{context.federation}.{context.learner_id}{_SUFFIX}"
+    file = folder / _file_name(context)
     if file.exists():
         hashes = hashes.with_earlier(RowHashes.load(file))
     hashes.save(file)
+
+
+def keep_rows_of_trees(hashed: HashedTables, context: LearnerContext, folder: Path) -> None:
+    """Store the hashes of the rows on which boosted trees grow in a run's `folder`.
+
+    They replace those from before a restart, because a table cannot change once the analyses have begun.
+    """
+    with failures_logged(context):
+        for name, of_analysis in hashed.trees.items():
+            (folder / TREES / name).mkdir(parents=True, exist_ok=True)
+            of_analysis.used.save(folder / TREES / name / _file_name(context))
+
+
+def _file_name(context: LearnerContext) -> str:
+    return f"{context.federation}.{context.learner_id}{_SUFFIX}"
 
 
 def _runs_in(folder: Path) -> Iterator[RowHashes]:
