@@ -160,9 +160,15 @@ def data_findings(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
         problem = f"data set {terms.dataset} has no parameter data, which names its file"
         return [Lack(problem, problem)]
 
-    if has_language_model(parameters) and not (HubModel.of(parameters) or Path(parameters["base"]).is_dir()):
-        problem = f"the base model is in no folder here; copy it, and set the parameter base of {terms.dataset} to it"
-        return [Lack(problem, problem)]
+    if has_language_model(parameters) and not HubModel.of(parameters):
+        # Confined code cannot read a folder that only the study names, even one on a shared disk.
+        is_hidden = site.spec.confines and "base" not in dataset.parameters
+        if is_hidden or not Path(parameters["base"]).is_dir():
+            problem = (
+                "the base model is in no folder that the study can read here; set the parameter base of "
+                f"{terms.dataset} to the absolute path of a copy"
+            )
+            return [Lack(problem, problem)]
 
     # Other code may take the parameter for an address or a name.
     looks_like_path = "/" in data or "." in data

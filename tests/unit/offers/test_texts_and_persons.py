@@ -121,6 +121,19 @@ def test_a_base_in_a_folder_of_the_coordinator_is_missed_before_the_approval(sta
     assert "set the parameter base" in " ".join(stage.command("show", "one").split())
 
 
+@pytest.mark.parametrize(
+    ("confinement", "is_own", "is_missed"),
+    [("Required", False, True), ("Required", True, False), ("Disabled", False, False)],
+)
+def test_a_confined_study_needs_a_base_that_the_site_names(stage, tmp_path, confinement, is_own, is_missed):
+    allow(stage, MODELS | UNRELATED)
+    receive(stage, "one", base=str(tmp_path))
+    stage.edit(SITE, lambda spec: spec.update(confinement=confinement))
+    if is_own:
+        stage.edit(SITE, lambda spec: spec["datasets"]["values"]["parameters"].update(base=str(tmp_path)))
+    assert ("set the parameter base" in " ".join(stage.command("show", "one").split())) == is_missed
+
+
 @pytest.mark.parametrize("policy", [None, {}, MODELS | {"parameters": {"base": ["other/model"], "revision": ["*"]}}])
 def test_a_base_that_the_policy_does_not_allow_is_not_fetched(policy, monkeypatch):
     monkeypatch.delattr(base_model, "output_of")
