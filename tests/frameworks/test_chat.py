@@ -87,7 +87,7 @@ def test_new_says_what_becomes_of_long_conversations():
         ("--pretrained base", None, 1, "it has no chat template"),
         ("--pretrained base", "{{ raise_exception('no') }}", 1, "line 1: the model's chat template refuses"),
         ("--pretrained ./other", TEMPLATE, 1, "there is no such folder"),
-        ("--pretrained base --person patient", TEMPLATE, 1, "line 1: the conversation names no person"),
+        ("--pretrained base --person patient", TEMPLATE, 1, "no conversation has the key `patient`"),
     ],
 )
 def test_new_refuses_what_it_cannot_train(options, template, status, message):
@@ -95,6 +95,32 @@ def test_new_refuses_what_it_cannot_train(options, template, status, message):
     save_chats("north.jsonl", "north")
     assert message in new(options, status)
     assert not Path("mine").exists()
+
+
+@pytest.mark.parametrize(
+    ("keys", "options", "common", "own"),
+    [
+        (("patient", "patient"), "", "patient", [None, None]),
+        (("patient", "patient"), "--no-person", None, [None, None]),
+        (("patient", "subject"), "", None, ["patient", None]),
+        (("who", "date"), "--person who", None, ["who", None]),
+        (("who", "userId"), "--person who", None, ["who", "userId"]),
+    ],
+)
+def test_each_site_holds_out_the_persons_that_its_file_names(keys, options, common, own):
+    save_base("base")
+    Path("south").mkdir()
+    files = (Path("north.jsonl"), Path("south/north.jsonl"))
+    for file, key in zip(files, keys, strict=True):
+        file.write_text("\n".join(json.dumps({key: n // 2, "messages": chat(f"{n}?", "Yes.")}) for n in range(60)))
+
+    told = new(f"--data {files[1]} --pretrained south/../base {options}")
+    spec = yaml.safe_load(Path("mine/federation.yaml").read_text())["spec"]
+    assert spec["learner"]["parameters"].get("person") == common
+    assert [group["parameters"].get("person") for group in spec["learnerGroups"]] == own
+    assert spec["learner"]["parameters"]["base"] == str(Path.cwd() / "base")
+    assert all(f"{file.absolute()}: " in told for file in files)
+    assert ("fewer than 11 held-out persons" in told) == bool(common or any(own))
 
 
 @pytest.mark.parametrize("family", ["llama", "gpt_neox"])

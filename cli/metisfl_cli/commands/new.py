@@ -309,7 +309,7 @@ def _chosen_template(
                 "table, name the column to predict with --target"
             )
         source = DEFAULT_LANGUAGE_MODEL if pretrained == DEFAULT_NETWORK else pretrained
-        return for_conversations(tables, source, choices.person)
+        return for_conversations(tables, source, choices.person, no_person=choices.no_person)
     for option, value in of_tables.items():
         if value:
             raise click.UsageError(f"{option} describes a table; name its file with --data")

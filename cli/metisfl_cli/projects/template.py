@@ -11,7 +11,7 @@ import click
 from metisfl.host.extras import TABLES
 from metisfl.text import listed
 from metisfl_cli.extras import require
-from metisfl_cli.projects.conversations import with_language_model
+from metisfl_cli.projects.conversations import person_keys, with_language_model
 from metisfl_cli.projects.images import (
     classes_in,
     folder_of_classes,
@@ -147,14 +147,18 @@ def for_images(
     return _with_privacy(template, settings | {"  table: TABLE\n": ""})
 
 
-def for_conversations(files: Sequence[Path], source: str, person: str | None) -> Template:
+def for_conversations(files: Sequence[Path], source: str, person: str | None, *, no_person: bool) -> Template:
     """Return the template for conversations. `files` has one for each site, or a single one that is divided.
 
     `source` is the name or the folder of a language model, and `person` the key that names a conversation's person.
     """
     learners = _DIVIDING_LEARNERS if len(files) == 1 else 1
-    replacements = with_language_model(files, source, person, learners)
-    groups = _group_replacements(site_names(files), files, {}, {})[_GROUPS]
+    persons = {} if no_person else person_keys(files, person)
+    first = persons.get(files[0])
+    common = first if all(persons.get(file) == first for file in files) else None
+    own = {file: {"person": key} for file, key in persons.items() if key != common}
+    replacements = with_language_model(files, source, persons, common, learners)
+    groups = _group_replacements(site_names(files), files, {}, own)[_GROUPS]
     if len(files) == 1:
         groups += f"\n      parameters: {quoted({'data': str(files[0])})}"
     commands = ("metisfl predict trained PROMPTS.txt", "metisfl evaluate trained CONVERSATIONS.jsonl", _EXPORT_RESULT)

@@ -44,6 +44,12 @@ def read_conversations(file: Path, person: str | None = None) -> Iterator[tuple[
             raise ConversationError(file, f"line {line}: {error}") from None
 
 
+def keys_of(file: Path) -> set[str]:
+    """Return the keys that have a value in some conversation of the file. Raises ConversationError."""
+    records = (record for _, record in _records(file) if has_form(record))
+    return {key for record in records for key, value in record.items() if value not in (None, "")}
+
+
 def read_lines(file: Path) -> Iterator[tuple[int, str]]:
     """Yield the number and the text of each line that is not empty. Raises ConversationError."""
     with _opened(file) as text:

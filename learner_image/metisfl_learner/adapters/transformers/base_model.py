@@ -30,7 +30,7 @@ class BaseModel:
     def fetch(cls, name: str, revision: str | None = None) -> BaseModel:
         """Find the model in a folder, or else download it to the cache of Hugging Face."""
         if Path(name).is_dir():
-            folder, revision = Path(name).absolute(), None
+            folder, revision = Path(name).resolve(), None
             name = str(folder)
         elif name.startswith(("/", ".")):
             raise ValueError("there is no such folder")
