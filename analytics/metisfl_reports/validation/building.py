@@ -8,6 +8,7 @@ import numpy as np
 from metisfl.api.documents import CalibrationBin, Estimate, MetricValue, NetBenefit, ValidationDocument, ValidationRow
 from metisfl.disclosure.counts import is_small
 from metisfl.metrics import roc
+from metisfl.metrics.bounds import metric_of
 from metisfl.metrics.intervals import OF_CELLS, OF_COUNTS, Estimator, Interval
 from metisfl.metrics.pooled import AUC
 from metisfl.metrics.validation import FINE, RISKS, SCORES, THRESHOLDS, Floats, Grouping, ValidationSums
@@ -70,7 +71,8 @@ def without_revealing(document: ValidationDocument) -> ValidationDocument:
         "subgroups": list(map(without, document.subgroups)),
         "revealing": [],
     }
-    note = f"left out, because a small count would follow from them: {', '.join(document.revealing)}"
+    names = dict.fromkeys(map(metric_of, document.revealing))
+    note = f"left out, because a small count would follow from them: {', '.join(names)}"
     return document.model_copy(update=fields).with_note(note)
 
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
 from metisfl.api.views import Block, CalibrationPlot, DecisionCurve, ForestPlot, ForestRow, Note, ResultView, TextTable
 from metisfl.display.intervals import interval_text, metric_title, verdict
+from metisfl.metrics.bounds import metric_of
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
 from metisfl.text import plural, site_names
 from metisfl_analyses.presenting import table, with_counts
@@ -43,7 +44,7 @@ def with_site_labels(document: ValidationDocument) -> ValidationDocument:
 def metric_names(rows: Sequence[ValidationRow]) -> list[str]:
     """Return the metrics that any of the rows has, the most important first."""
     names = dict.fromkeys(name for row in rows for name in row.metrics)
-    return sorted(names, key=lambda name: _ORDER.index(name) if name in _ORDER else len(_ORDER))
+    return sorted(names, key=lambda name: _ORDER.index(metric_of(name)) if metric_of(name) in _ORDER else len(_ORDER))
 
 
 def cell(estimate: Estimate | None) -> str:

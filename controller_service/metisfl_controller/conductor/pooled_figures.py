@@ -1,44 +1,50 @@
 """Creates the confusion matrices, ROC curves and calibration curves of the API from the totals of pooled metrics."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 import numpy as np
 
 from metisfl.api import CalibrationBin, CalibrationCurve, ConfusionMatrix, PartialConfusionMatrix, RocCurve
-from metisfl.api.documents import ThresholdMetrics
 from metisfl.api.warnings import WarningReason
 from metisfl.disclosure.counts import hidden_cells
-from metisfl.metrics import calibration, roc
-from metisfl.metrics.bounds import bounded_names
+from metisfl.metrics import calibration
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX, Sums
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import CLASSES
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.values.evaluation import Total, noisy_counts
+from metisfl_controller.state.metric_details import MetricDetails
+from metisfl_controller.state.roc_curves import roc_curve
 from metisfl_controller.state.warnings import WarningList
 
 type VersionTotals = Mapping[MetricSource, tuple[int, Mapping[str, Total]]]
 """For each source, a version that it has evaluated, and the totals of that version's pooled metrics."""
 
 _MAX_CURVES = 8
-_THRESHOLDS = (0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 0.7, 0.9)
 
 
-def pooled_figures(conductor: Conductor, versions: VersionTotals) -> dict[str, Any]:
-    """Return the matrices and curves of these versions, as fields of `FederationDocument` or `ResultDocument`."""
+def pooled_figures(
+    conductor: Conductor, versions: VersionTotals, stored: Iterable[MetricDetails] = ()
+) -> dict[str, Any]:
+    """Return the matrices and curves of these versions, as fields of `FederationDocument` or `ResultDocument`.
+
+    `stored` have the result's figures whose totals are not kept.
+    """
     classes = conductor.committed.model_format.input_names.names(CLASSES)
     table = conductor.federation.spec.table
     named_matrices = [_with_classes(matrix, classes) for matrix in _confusion_matrices(versions)]
     matrices, partial_matrices = _without_small_cells(named_matrices, _min_count(conductor))
-    # At 0.5, a threshold's recall and precision are the result's, so they would undo its bounds.
-    details = conductor.committed.results.result_details.values()
-    has_bounds = any(bounded_names(each.metrics) for each in details)
-    thresholds = [threshold for threshold in _THRESHOLDS if not (has_bounds and threshold == 0.5)]
+    curves = _roc_curves(versions, _min_count(conductor))
+    for details in stored:
+        if details.partial_matrix is not None:
+            partial_matrices.insert(0, _with_classes(details.partial_matrix, classes))
+        if details.roc_curve is not None:
+            curves.insert(0, details.roc_curve)
     return {
         "confusion_matrices": matrices,
         "partial_confusion_matrices": partial_matrices,
-        "roc_curves": _roc_curves(versions, _min_count(conductor), thresholds),
+        "roc_curves": curves,
         "calibration_curves": _calibration_curves(
             versions, conductor.committed.warnings, table.min_count if table else 1
         ),
@@ -76,7 +82,7 @@ def _confusion_matrices(versions: VersionTotals) -> list[ConfusionMatrix]:
     return matrices
 
 
-def _with_classes(matrix: ConfusionMatrix, names: tuple[str, ...]) -> ConfusionMatrix:
+def _with_classes[Matrix: (ConfusionMatrix, PartialConfusionMatrix)](matrix: Matrix, names: tuple[str, ...]) -> Matrix:
     """Add the names of the classes to a matrix. A model can have other outputs than its data has classes. The names are
     then left out."""
     return matrix.model_copy(update={"classes": list(names)}) if len(names) == len(matrix.counts) else matrix
@@ -102,38 +108,9 @@ def _without_small_cells(
     return whole, partial
 
 
-def _roc_curves(versions: VersionTotals, min_count: int, thresholds: Sequence[float]) -> list[RocCurve]:
-    curves = []
-    for source, version, total in _totals_with(versions, AUC):
-        rates = roc.curve(total.sums)
-        if rates is not None:
-            has_two_classes = total.sums.shape[1] == 1
-            curve = RocCurve(
-                version=version,
-                source=source,
-                auc=roc.area(total.sums),
-                true_positive_rates=rates.round(4).tolist(),
-                thresholds=list(threshold_metrics(total.sums[:, 0], min_count, thresholds)) if has_two_classes else [],
-            )
-            curves.append(curve)
-    return curves
-
-
-def threshold_metrics(
-    histograms: Sums, min_count: int, thresholds: Sequence[float] = _THRESHOLDS
-) -> Iterator[ThresholdMetrics]:
-    """Yield the metrics of the thresholds that have at least `min_count` examples on each side."""
-    negatives, positives = histograms.reshape(2, -1).sum(axis=1)
-    for threshold in thresholds:
-        false_positives, true_positives = roc.counts_from(histograms, threshold)
-        predicted = false_positives + true_positives
-        if min(predicted, negatives + positives - predicted) >= min_count:
-            yield ThresholdMetrics(
-                threshold=threshold,
-                recall=round(true_positives / positives, 2),
-                precision=round(true_positives / predicted, 2),
-                specificity=round(1 - false_positives / negatives, 2),
-            )
+def _roc_curves(versions: VersionTotals, min_count: int) -> list[RocCurve]:
+    totals = _totals_with(versions, AUC)
+    return [curve for source, version, total in totals if (curve := roc_curve(version, source, total.sums, min_count))]
 
 
 def _calibration_curves(versions: VersionTotals, warnings: WarningList, min_count: int) -> list[CalibrationCurve]:

@@ -37,8 +37,9 @@ from metisfl_controller.state.parts.model_format import ModelFormat
 from metisfl_controller.state.parts.store_thread import StoreThread
 from metisfl_controller.state.store import Store
 from metisfl_controller.state.validations import ValidationParts
-from metisfl_reports.validation.building import site_rows, validation_of, without_revealing
+from metisfl_reports.validation.building import site_rows, validation_of
 from metisfl_reports.validation.subgroups import Values, merged_by_persons, merged_by_sites
+from metisfl_reports.validation.widening import widened
 
 
 async def validate_result(
@@ -56,7 +57,7 @@ async def validate_result(
             document = await validation.document(model_format.input_names.names(CLASSES))
             details = await store_thread.read(partial(HistoryReader.details, version=version, source=source))
             if details is not None and bounded_names(details.metrics):
-                document = without_revealing(document)
+                document = widened(document, details.known.metrics, details.extremes)
             await store_thread.run(partial(Store.record_validation, version=version, document=document))
 
 

@@ -40,7 +40,7 @@ from metisfl.display.caveats import (
 )
 from metisfl.display.formatting import metric_order
 from metisfl.metrics.bounds import bounded_names, without_needless_bounds
-from metisfl.metrics.pooled import PERPLEXITY, POOLED_METRICS
+from metisfl.metrics.pooled import CONFUSION_MATRIX, PERPLEXITY, POOLED_METRICS
 from metisfl.result import is_untrained
 from metisfl.spec import Federation
 from metisfl.spec.best import baseline_criterion
@@ -322,6 +322,8 @@ def _mean_caveats(conductor: Conductor) -> list[Caveat]:
     for source, details in conductor.committed.results.result_details.items():
         shown = details.metrics
         lacking = (POOLED_METRICS.keys() & details.names).difference(details.totals, shown, bounded_names(shown))
+        if details.partial_matrix is not None:
+            lacking.discard(CONFUSION_MATRIX)
         caveats += mean_caveats(lacking, details.problem, source)
     return caveats
 
@@ -364,7 +366,7 @@ def _result(conductor: Conductor) -> ResultDocument | None:
         metrics=with_intervals(metrics, validations, MetricSource.LEARNERS),
         evaluator_metrics=with_intervals(evaluator_metrics, validations, MetricSource.EVALUATORS),
         validations=validations,
-        **pooled_figures(conductor, results.result_totals(result.version)),
+        **pooled_figures(conductor, results.result_totals(result.version), results.result_details.values()),
         named_models=list(committed.checkpoints.named_models(result.version)) or None,
     )
 

@@ -6,15 +6,19 @@ means of the sites' AUCs would change which version is the best.
 
 import json
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
+from pydantic import BaseModel
 
-from metisfl.metrics.bounds import bound_names, without_small_cells
+from metisfl.api import PartialConfusionMatrix, RocCurve
+from metisfl.disclosure.counts import hidden_cells
+from metisfl.metrics.bounds import Cells, bound_names, extreme_cells, without_small_cells
 from metisfl.metrics.calibration import AT_MOST
 from metisfl.metrics.intervals import OF_COUNTS
-from metisfl.metrics.pooled import CELL_METRICS, CONFUSION_MATRIX
+from metisfl.metrics.pooled import AUC, CELL_METRICS, CONFUSION_MATRIX
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.values.evaluation import (
     EvaluationReport,
@@ -25,6 +29,7 @@ from metisfl_controller.rounds.values.evaluation import (
     kept_metrics,
     totals,
 )
+from metisfl_controller.state.roc_curves import roc_curve
 
 
 @dataclass(frozen=True)
@@ -42,6 +47,10 @@ class MetricDetails:
     is_complete: bool = False
     problem: str = ""
     """Why the sites have not added theirs, if they could have."""
+    partial_matrix: PartialConfusionMatrix | None = None
+    roc_curve: RocCurve | None = None
+    extremes: Sequence[Cells] = ()
+    """If metrics have bounds: the result of `extreme_cells`."""
 
     @classmethod
     def of(cls, reports: Mapping[str, EvaluationReport]) -> MetricDetails | None:
@@ -64,24 +73,37 @@ class MetricDetails:
         names = {*total.metrics, *total.sums, AT_MOST}
         return replace(self, known=as_one_report([self.known, total], names), is_complete=True, problem="")
 
-    def with_bounds(self, min_count: int) -> MetricDetails:
-        """Return complete details with bounds in the place of the metrics that would give a hidden cell."""
-        known = self.known
-        if CONFUSION_MATRIX not in known.sums:
+    def without_small_counts(self, version: int, min_count: int) -> MetricDetails:
+        """Return complete details as they may be stored: with figures and bounds in the place of the totals and metrics
+        from which a small count follows."""
+        if min_count <= 1:
             return self
-        matrix = known.sums[CONFUSION_MATRIX].round().astype(np.int64)
-        if not (shown := without_small_cells(known.own_metrics, matrix, min_count)):
-            return self
-        metrics = {name: value for name, value in known.metrics.items() if name not in OF_COUNTS} | shown
-        sums = {name: each for name, each in known.sums.items() if name not in OF_COUNTS}
-        return replace(self, known=replace(known, metrics=metrics, sums=sums))
+        metrics, sums = dict(self.known.metrics), dict(self.known.sums)
+        figures: dict[str, Any] = {}
+        exact = self.known.own_metrics
+        if AUC in sums and AUC in exact:  # Its histograms have the cells of every threshold.
+            metrics[AUC] = exact[AUC]
+            figures["roc_curve"] = roc_curve(version, MetricSource.LEARNERS, sums.pop(AUC), min_count, min_count)
+
+        matrix = sums.get(CONFUSION_MATRIX, np.zeros((1, 1))).round().astype(np.int64)
+        if (hidden := hidden_cells(matrix, min_count)).any():
+            del sums[CONFUSION_MATRIX]
+            counts = np.where(hidden, np.array(None), matrix).tolist()
+            figures["partial_matrix"] = PartialConfusionMatrix(
+                version=version, source=MetricSource.LEARNERS, counts=counts
+            )
+        if bounds := without_small_cells(exact, matrix, min_count):
+            metrics = {name: value for name, value in metrics.items() if name not in OF_COUNTS} | bounds
+            sums = {name: each for name, each in sums.items() if name not in OF_COUNTS}
+            figures["extremes"] = extreme_cells(matrix, min_count)
+        return replace(self, known=replace(self.known, metrics=metrics, sums=sums), **figures)
 
     @property
     def metrics(self) -> dict[str, Mean]:
         """The metrics that take the place of the means of the sites' values."""
         means = combined_metrics([self.known]) if self.is_complete else {}
-        of_cells = CELL_METRICS | bound_names(CELL_METRICS)
-        return {name: replace(mean, pooled=True) if name in of_cells else mean for name, mean in means.items()}
+        pooled = CELL_METRICS | bound_names(CELL_METRICS) | ({AUC} if self.roc_curve else set())
+        return {name: replace(mean, pooled=True) if name in pooled else mean for name, mean in means.items()}
 
     @property
     def totals(self) -> dict[str, Total]:
@@ -104,7 +126,7 @@ def write_details(
     }
     database.execute(
         "INSERT OR REPLACE INTO metric_details (version, source, details) VALUES (?, ?, ?)",
-        (version, source, json.dumps(vars(details) | {"known": report})),
+        (version, source, json.dumps(vars(details) | {"known": report}, default=BaseModel.model_dump)),
     )
 
 
@@ -114,4 +136,8 @@ def read_details(database: sqlite3.Connection, version: int, source: MetricSourc
         return None
     fields = json.loads(row[0])
     sums = {name: np.array(values) for name, values in fields["known"]["sums"].items()}
-    return MetricDetails(**fields | {"known": EvaluationReport(**fields["known"] | {"sums": sums})})
+    fields["known"] = EvaluationReport(**fields["known"] | {"sums": sums})
+    fields["extremes"] = [Cells(*cells) for cells in fields.get("extremes", ())]
+    for name, figure in (("partial_matrix", PartialConfusionMatrix), ("roc_curve", RocCurve)):
+        fields[name] = fields.get(name) and figure.model_validate(fields[name])
+    return MetricDetails(**fields)

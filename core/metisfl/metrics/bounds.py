@@ -28,6 +28,11 @@ def bound_names(names: Collection[str]) -> set[str]:
     return {name + suffix for name in names for suffix in (AT_LEAST, AT_MOST)}
 
 
+def metric_of(name: str) -> str:
+    """Return the metric that has the bound `name`, or `name` if that is no bound."""
+    return name.removesuffix(AT_LEAST).removesuffix(AT_MOST)
+
+
 def without_needless_bounds[Value](metrics: Mapping[str, Value]) -> dict[str, Value]:
     """Return the metrics to show: bounds only remain if their metric has no value."""
     needless = bound_names(bounded_names(metrics) & metrics.keys())
@@ -84,11 +89,8 @@ def without_small_cells(metrics: Mapping[str, float], matrix: NDArray[np.int64],
     shown = share_metrics("accuracy", right, total) if "accuracy" in metrics else {}
 
     names = metrics.keys() & {"precision", "recall", "f1"}
-    if has_two_classes and actual.min() >= min_count:
-        negatives, positives = actual.tolist()
-        cleared, detected = (range_of(int(found[i]), int(actual[i]), min_count, rounds=True) for i in range(2))
-        lower = _of_two_classes(detected.lower, negatives - cleared.lower, positives)
-        upper = _of_two_classes(detected.upper, negatives - cleared.upper, positives)
+    if extremes := extreme_cells(matrix, min_count):
+        lower, upper = (cells.metrics for cells in extremes)
     else:
         # No bound may depend on the size of a small class, and a mean over many classes says little about each.
         steps = 10 if has_two_classes or right.rounded is None else 100
@@ -100,12 +102,41 @@ def without_small_cells(metrics: Mapping[str, float], matrix: NDArray[np.int64],
     return shown
 
 
-def _of_two_classes(detected: int, false_alarms: int, positives: int) -> dict[str, float]:
-    return {
-        "recall": detected / positives,
-        "precision": detected / max(detected + false_alarms, 1),
-        "f1": 2 * detected / (detected + false_alarms + positives),
-    }
+class Cells(NamedTuple):
+    """The confusion matrix of two classes."""
+
+    cleared: int
+    false_alarms: int
+    missed: int
+    detected: int
+
+    @property
+    def shares(self) -> dict[str, tuple[int, int]]:
+        """The part and the total of each metric that is a share of some examples."""
+        return {
+            "recall": (self.detected, self.detected + self.missed),
+            "precision": (self.detected, self.detected + self.false_alarms),
+            "specificity": (self.cleared, self.cleared + self.false_alarms),
+        }
+
+    @property
+    def metrics(self) -> dict[str, float]:
+        f1 = 2 * self.detected / (2 * self.detected + self.false_alarms + self.missed)
+        return {name: part / max(total, 1) for name, (part, total) in self.shares.items()} | {"f1": f1}
+
+
+def extreme_cells(matrix: NDArray[np.int64], min_count: int) -> list[Cells]:
+    """Return the worst and the best cells that a reader must think possible, or none unless there are two large
+    classes."""
+    if len(matrix) != 2 or matrix.sum(axis=1).min() < min_count:
+        return []
+    negatives, positives = matrix.sum(axis=1).tolist()
+    cleared = range_of(int(matrix[0, 0]), negatives, min_count, rounds=True)
+    detected = range_of(int(matrix[1, 1]), positives, min_count, rounds=True)
+    return [
+        Cells(cleared.lower, negatives - cleared.lower, positives - detected.lower, detected.lower),
+        Cells(cleared.upper, negatives - cleared.upper, positives - detected.upper, detected.upper),
+    ]
 
 
 class Reading(NamedTuple):

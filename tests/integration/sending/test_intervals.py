@@ -244,6 +244,11 @@ async def test_a_masked_total_resolves_narrow_risks_and_no_metric_gives_its_hidd
         }
     )
     (validation,) = result["validations"]
-    for row in (validation["overall"], *validation["subgroups"], *validation["sites"]):
+    overall = validation["overall"]["metrics"]
+    assert overall.keys().isdisjoint({"accuracy", "recall", "f1"})
+    assert overall["precision"]["value"] == overall["specificity"]["value"] == 1, "an empty cell is not hidden"
+    for row in (*validation["subgroups"], *validation["sites"]):
         assert row["metrics"].keys().isdisjoint({"accuracy", "recall", "precision", "f1", "specificity"})
+    for metric in result["metrics"]:
+        assert metric["lower"] < metric["value"] < metric["upper"]
     assert not validation["notes"][0].startswith("the scores")

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from metisfl.metrics.roc import histograms_of
-from metisfl_controller.conductor.pooled_figures import threshold_metrics
+from metisfl_controller.state.roc_curves import threshold_metrics
 
 
 def test_thresholds_with_enough_examples_have_the_metrics_of_their_predictions():

@@ -1,0 +1,43 @@
+"""Creates the ROC curve of the API, with the metrics of some thresholds, from the total of the metric `auc`. Pure."""
+
+from collections.abc import Iterator
+
+from metisfl.api import RocCurve
+from metisfl.api.documents import ThresholdMetrics
+from metisfl.disclosure.counts import is_small
+from metisfl.metrics import roc
+from metisfl.metrics.pooled import Sums
+
+_THRESHOLDS = (0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 0.7, 0.9)
+
+
+def roc_curve(version: int, source: str, histograms: Sums, min_count: int, min_cell: int = 1) -> RocCurve | None:
+    """Return None if no label has both kinds of examples. The limits are those of `threshold_metrics`."""
+    rates = roc.curve(histograms)
+    if rates is None:
+        return None
+    has_two_classes = histograms.shape[1] == 1
+    return RocCurve(
+        version=version,
+        source=source,
+        auc=roc.area(histograms),
+        true_positive_rates=rates.round(4).tolist(),
+        thresholds=list(threshold_metrics(histograms[:, 0], min_count, min_cell)) if has_two_classes else [],
+    )
+
+
+def threshold_metrics(histograms: Sums, min_count: int, min_cell: int = 1) -> Iterator[ThresholdMetrics]:
+    """Yield the metrics of the thresholds that have at least `min_count` examples on each side, and none or at least
+    `min_cell` in each cell of their confusion matrix."""
+    negatives, positives = histograms.reshape(2, -1).sum(axis=1)
+    for threshold in _THRESHOLDS:
+        false_positives, true_positives = roc.counts_from(histograms, threshold)
+        predicted = false_positives + true_positives
+        cells = [false_positives, true_positives, negatives - false_positives, positives - true_positives]
+        if min(predicted, negatives + positives - predicted) >= min_count and not is_small(cells, min_cell).any():
+            yield ThresholdMetrics(
+                threshold=threshold,
+                recall=round(true_positives / positives, 2),
+                precision=round(true_positives / predicted, 2),
+                specificity=round(1 - false_positives / negatives, 2),
+            )
