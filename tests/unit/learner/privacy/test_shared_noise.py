@@ -239,6 +239,7 @@ def test_the_ledger_and_the_stewards_page_say_that_epsilon_rests_on_the_masks():
         entry = charge if shared is None else charge | {"shares": 6}
         noise = DifferentialPrivacySpec.model_validate({"epsilon": "1", "sharedNoise": shared})
         terms = Mock(scheme=Scheme.MASKS, min_contributors=7, analyses=None, table=None, differential_privacy=noise)
+        terms.parameters = {}
         assert ("if the masks hold" in " ".join(ledger_lines([entry]))) == (shared is not None)
         assert ("only a share" in " ".join(in_plain_words(terms, Dataset(), [Message.UPDATE]))) == (shared is not None)
 
