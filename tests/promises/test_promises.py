@@ -46,8 +46,16 @@ SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 
 NOT_DRAWN = {
-    # The scripted controller sets the first two. The others name its release, or only inform the learner's code.
-    "JoinResponse": {"lease", "capabilities", "softwareVersion", "sourcePartitions", "possiblyShared", "hasSites"},
+    # The scripted controller sets the first two. The others name its release, inform the learner's code, or stop it.
+    "JoinResponse": {
+        "lease",
+        "capabilities",
+        "softwareVersion",
+        "sourcePartitions",
+        "possiblyShared",
+        "hasSites",
+        "needsStorage",
+    },
     # The controller plays `masking`. The others describe a task, shorten transfers, or refer to other tasks and files.
     "Task": {
         "reason",

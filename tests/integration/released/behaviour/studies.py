@@ -37,8 +37,8 @@ MASKS = {"secureAggregation": {"type": "Masks"}}
 
 
 def write_tables(folder: Path) -> None:
-    """Write a file for each site, and `new.csv`. Stage III has one patient at site `a`, and is a small count in all."""
-    for number, site in enumerate((*SITES, "new")):
+    """Write a file for each site. Stage III has one patient at site `a`, and is a small count in all."""
+    for number, site in enumerate(SITES):
         random, rows = np.random.default_rng(number), 200 + 20 * number
         treated, age = random.integers(0, 2, rows), random.integers(30, 80, rows)
         risk = (age - 55) / 15 - 0.6 * treated

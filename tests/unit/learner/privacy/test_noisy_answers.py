@@ -17,7 +17,7 @@ from metisfl.sites.budget_file import FILE, BudgetFile, total
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.settings import SiteSettings
-from metisfl.tables.private_statistics import PrivateDeviations, PrivateMeans, TrainingPlan
+from metisfl.tables.private_statistics import PrivateDeviations, PrivateMeans
 from metisfl.tables.questions import Moments, Presence
 from metisfl.wire.sums import SumError, Summands
 from metisfl_learner.exits import FatalError
@@ -33,22 +33,12 @@ from metisfl_learner.tasks.warnings import WarningSender
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
 from tests.support import accountant
 from tests.unit.learner.privacy.policy_terms import LOG, terms
+from tests.unit.learner.privacy.private_studies import COLUMNS, MEANS, TABLE, study
 
 pytestmark = pytest.mark.extended
 
-COLUMNS = [{"name": "age", "min": "0", "max": "100"}, {"name": "sex", "type": "Category", "values": ["f", "m"]}]
-TABLE = {"columns": COLUMNS, "statistics": "Private"}
-PLAN = TrainingPlan(rounds=10, batch_size=20)
-MEANS = PrivateMeans(plan=PLAN)
 EXACT = Summands((2000, 0, 0, 0, 0, 0), np.ones(1, np.int64))
 STRICT = {"maxEpsilon": "5", "metrics": "Private"}
-
-
-def study(uid="first", evaluations=2, epsilon=3, table=TABLE, persons=False, **fields):
-    privacy = pb.DifferentialPrivacy(
-        epsilon=epsilon, delta=1e-5, clip_norm=1, private_evaluations=evaluations, persons=persons
-    )
-    return terms(federation_uid=uid, differential_privacy=privacy, table=json.dumps(table), stable_split=True, **fields)
 
 
 def started(folder, offered=None, site=None, **policy):

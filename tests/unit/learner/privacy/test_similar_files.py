@@ -24,7 +24,7 @@ from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.splitting import Share
 from metisfl_learner.terms import Terms
 from metisfl_reader.options import FileOptions
-from tests.unit.learner.privacy.test_noisy_answers import MEANS, study
+from tests.unit.learner.privacy.private_studies import MEANS, study
 
 ANALYSES = [{"name": "baseline", "type": "Table"}]
 POLICY = {"analyses": ["Table"], "dataset": "wards"}

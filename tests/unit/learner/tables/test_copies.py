@@ -5,7 +5,7 @@ import pandas as pd
 import pytest
 
 from metisfl_learner.tables.splitting import Splitting
-from tests.unit.learner.tables.test_split import SEX, N, context_of, held_out, patients
+from tests.unit.learner.tables.splits import SEX, N, context_of, held_out, patients
 
 OPTIONAL = {"name": "weight", "optional": True, "min": "0", "max": "1"}
 

@@ -16,7 +16,7 @@ from metisfl_learner.checks.example_sets.table_rows import (
 )
 from metisfl_learner.exits import FaultError
 from metisfl_learner.tables.row_hashes import HashedTables
-from tests.unit.learner.tables.test_split import context_of
+from tests.unit.learner.tables.splits import context_of
 
 KEY = secrets.token_bytes(32)
 
