@@ -334,7 +334,7 @@ def with_batch_norm(*, marks_buffers: bool) -> type[FlowerLearner]:
 
     class Site(FlowerLearner):
         def __init__(self, context: LearnerContext) -> None:
-            parameters = [np.zeros(length, np.float32) for length in range(1, 12)]
+            parameters = [np.ones(length, np.float32) for length in range(1, 12)]
             super().__init__(context, Divides(), [*parameters, np.zeros(3), np.ones(3), np.array(0)])
             if not marks_buffers:
                 self.not_trainable = []
@@ -355,7 +355,7 @@ def test_federation_that_began_with_trainable_buffers_can_be_resumed(tmp_path: P
         federate(with_batch_norm(marks_buffers=False), tmp_path, clipping)
     result = federate(with_batch_norm(marks_buffers=True), tmp_path, clipping, resume=True)
     assert result.model["12"] == pytest.approx([0.01] * 3)
-    assert [warning.reason for warning in result.warnings] == ["EarlierLayout"]
+    assert {warning.reason for warning in result.warnings} == {"CodeChanged", "EarlierLayout"}
 
 
 def of_both_releases(earlier: int) -> type[FlowerLearner]:
