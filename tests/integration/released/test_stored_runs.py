@@ -141,7 +141,8 @@ def test_the_held_out_examples_are_compared_with_the_stored_fingerprints(first_h
     machine = Machine(unpacked(ARCHIVES["0.5.0"], tmp_path, "examples"))
     assert any(machine.folder.glob("run/learners/*/*.examples"))
     machine.environment["FIRST_HELD_OUT"] = first_held_out
-    machine.metisfl(*RUN, "--resume", "--set", f"termination.maxRounds={ROUNDS}")
+    accept = "accept=[HeldOutExamplesTrained]"  # Otherwise, a changed split stops the run.
+    machine.metisfl(*RUN, "--resume", "--set", f"termination.maxRounds={ROUNDS}", "--set", accept)
     warnings = json.loads((machine.folder / "run" / "summary.json").read_text())["warnings"]
     assert ("SplitChanged" in {each["reason"] for each in warnings}) == is_warned
 
