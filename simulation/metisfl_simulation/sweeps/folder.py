@@ -69,8 +69,9 @@ def set_aside(root: Path, name: str) -> None:
 
 def digest_of(study: Study, population: object) -> str:
     """Return a digest of what decides a run's result: the release, the study, and its data files. Raises OSError."""
-    # The study's own digest lacks the listed files that a run does not keep, such as large ones.
-    listed = [str(path) for path in study.listing.listed if path.is_file()]
+    # The study's own digest lacks the listed files that are not frozen, such as large ones.
+    frozen = {study.project / name for name in study.files}
+    listed = [str(path) for path in study.listing.listed if path not in frozen and path.is_file()]
     contents = map(_content, [str(population), *flat_fields(study.spec).values(), *listed])
     return hashlib.sha256(ascii([__version__, study.digest, *contents]).encode()).hexdigest()
 
