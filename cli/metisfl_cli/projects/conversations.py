@@ -12,7 +12,6 @@ import click
 from metisfl.display.status_line import status_line
 from metisfl.sites.floors import MIN_EXAMPLES
 from metisfl.sites.language_models import REPEATS_TEXTS
-from metisfl.spec.table import comparable
 from metisfl.text import listed, plural
 from metisfl_cli.extras import require
 from metisfl_cli.projects.pretrained import unusable
@@ -41,6 +40,7 @@ def person_keys(files: Sequence[Path], named: str | None) -> dict[Path, str]:
 
     That is the `named` key, or in a file without it, one with a name such as `patient`.
     """
+    from metisfl.spec.table import comparable
     from metisfl_learner.conversations.files import ConversationError, keys_of
 
     try:
