@@ -497,6 +497,7 @@ def test_a_learner_with_differential_privacy_sends_no_statistics():
     terms = Mock(
         differential_privacy=pb.DifferentialPrivacy(epsilon=1), private_statistics=False, analyses="", evaluator=False
     )
+    terms.table_spec.min_count = 10
     with pytest.raises(FatalError, match="asks for exact statistics"):
         Gate().begin_sums(terms, 100, Mock(), PendingWarnings())
 
