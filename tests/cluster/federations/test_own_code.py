@@ -11,7 +11,7 @@ import pytest
 import yaml
 from PIL import Image
 
-README = Path(__file__).parents[3] / "README.md"
+ROOT = Path(__file__).parents[3]
 
 # What works in a submitted project: a file of the code, a mounted file, and a new file, all by relative paths.
 USES_FILES = """
@@ -26,10 +26,12 @@ Reader = tiny.Tiny
 
 
 @pytest.mark.alone
-def test_the_readmes_federation_and_learner_train_with_kubectl_alone(restricted_lab: Any, tmp_path: Path) -> None:
+def test_the_readmes_learner_trains_with_kubectl_alone(restricted_lab: Any, tmp_path: Path) -> None:
     lab = restricted_lab
-    section = README.read_text().partition("\n## The federation and the learner\n")[2].partition("\n## ")[0]
-    blocks = dict(re.findall(r"^```(\w+)\n(.*?)^```", section, re.DOTALL | re.MULTILINE))
+    page = (ROOT / "docs" / "start" / "kubernetes.md").read_text()
+    section = page.partition("\n## Run your own code\n")[2].partition("\n## ")[0]
+    learner = (ROOT / "README.md").read_text().partition("\n## Your own code\n")[2].partition("\n## ")[0]
+    blocks = dict(re.findall(r"^```(\w+)\n(.*?)^```", section + learner, re.DOTALL | re.MULTILINE))
     (tmp_path / "federation.yaml").write_text(blocks["yaml"])
     (tmp_path / "learner.py").write_text(blocks["python"])
     for arguments in re.findall(r"^    kubectl (.+)$", section, re.MULTILINE):
