@@ -9,7 +9,7 @@ SCHEMES = {
     "ckks": ("[CKKS](../privacy/encryption.md#ckks)", "neither", "the model"),
     "swarm": ("[swarm](../privacy/encryption.md#swarm)", "neither", "the model; the site that merges, every update"),
     "differential_privacy": (
-        "[differential privacy](../privacy/differential-privacy.md#hiding-whole-learners), `unit: Learner`",
+        "[differential privacy](../privacy/differential-privacy.md#noise-from-the-controller), `unit: Learner`",
         "every update, and the model",
         "a model with noise",
     ),

@@ -92,7 +92,7 @@ FEATURES = (
     Feature("differential privacy for examples", "differential-privacy", _PRIVATE),
     Feature("differential privacy for persons", "differential-privacy", _PRIVATE | _PERSONS),
     Feature("private metrics", "private-studies", _PRIVATE | {"privacy.differentialPrivacy.metrics": "Private"}),
-    Feature("differential privacy for learners", "differential-privacy", _PRIVATE | _HIDDEN_LEARNERS),
+    Feature("differential privacy with noise from the controller", "differential-privacy", _PRIVATE | _HIDDEN_LEARNERS),
 )
 
 

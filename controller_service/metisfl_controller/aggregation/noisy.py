@@ -38,7 +38,7 @@ class NoisyMean(WeightedMean):
         assert context.spec.clip_norm is not None
         if not all(segment.differs for segment in context.encoding.segments):
             raise LayoutError(
-                "with differential privacy for each learner, all tensors that are sent must be trainable and "
+                "with differential privacy's noise from the controller, all sent tensors must be trainable and "
                 "floating-point, because others get no noise: replace BatchNorm by GroupNorm, or do not send it"
             )
         super().__init__(context.encoding, MeanOptions.of(context))

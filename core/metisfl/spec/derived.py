@@ -260,34 +260,35 @@ class Recipe(SpecModel):
         return outcome in computable
 
     def against_noise(self) -> Iterator[str]:
-        """Yield the reasons why this recipe cannot be used with differential privacy at learners.
+        """Yield the reasons why this recipe cannot be used with differential privacy if the learners add the noise.
 
         Learners report their exact numbers of examples without spending budget, so these must not depend on the values
         of rows.
         """
+        privacy = "differential privacy with noise from the learners"
         reason = "the exact number of examples would count the rows that meet a condition"
         if self.where is not None:
-            yield f"where cannot be combined with differential privacy at learners: {reason}; sites must select rows"
+            yield f"where cannot be combined with {privacy}: {reason}; sites must select rows"
         if self.table.time is not None:
             yield (
-                f"table.time cannot be combined with differential privacy at learners: {reason}; sites can keep their "
-                "later rows in a separate file"
+                f"table.time cannot be combined with {privacy}: {reason}; sites can keep their later rows in a "
+                "separate file"
             )
         if self.table.text is not None and self.table.text.min_texts_or_default > 1:
             yield (
-                "table.text.minTexts cannot be combined with differential privacy at learners: one text could decide "
-                "which words of the others are kept; the noise hides rare words instead"
+                f"table.text.minTexts cannot be combined with {privacy}: one text could decide which words of the "
+                "others are kept; the noise hides rare words instead"
             )
         for name in self.table.outcomes:
             if name in self.formulas:
-                yield f"'{name}' cannot be a derived target or event with differential privacy at learners: {reason}"
+                yield f"'{name}' cannot be a derived target or event with {privacy}: {reason}"
         for column in self.resolved().inputs:
             is_derived_number = column.name in self.formulas and column.is_number
             if is_derived_number and (column.min is None or column.max is None):
                 subject = "the date of the input" if column.name in self.parts else "the derived input"
                 yield (
-                    f"{subject} '{column.name}' needs min and max with differential privacy at learners: a "
-                    "missing value could not be filled, and the refusal would be an answer without noise"
+                    f"{subject} '{column.name}' needs min and max with {privacy}: a missing value could not be "
+                    "filled, and the refusal would be an answer without noise"
                 )
 
 

@@ -24,7 +24,8 @@ def check_texts(rules: SiteRules, terms: Terms) -> None:
         raise PolicyError(
             "table.minTexts",
             f"the model would show rare words, such as names. The federation needs table.text.minTexts {MIN_TEXTS} or "
-            f"more, or noise at the learners for {_STRONG_NOISE}, unless the site's policy sets a lower table.minTexts",
+            f"more, or noise from the learners for {_STRONG_NOISE}, unless the site's policy sets a lower "
+            "table.minTexts",
         )
 
 
