@@ -443,30 +443,31 @@ def test_learner_uses_the_normalization_of_the_model_that_it_gets(make_context: 
 
 def normalising(site: int, *, adapts: bool = True, **given: Any) -> Callable[[LearnerContext], KerasLearner]:
     x, y = SITES[site]
-    x = x[:, :2].astype(np.float32)
+    x = x[:, :3].astype(np.float32)
     normalization = keras.layers.Normalization(**given)
-    model = keras.Sequential([keras.Input((2,)), normalization, keras.layers.Dense(2, "softmax")])
+    model = keras.Sequential([keras.Input((3,)), normalization, keras.layers.Dense(2, "softmax")])
     if adapts:
         normalization.adapt(x)
     model.compile("sgd", "sparse_categorical_crossentropy")
     return lambda context: KerasLearner(context, model, (x, y), (x[:5] + 1, y[:5]))
 
 
-def test_with_masks_the_first_round_fits_the_normalization_to_all_sites(make_context: Context) -> None:
+def test_with_masks_the_first_rounds_fit_the_normalization_to_all_sites(make_context: Context) -> None:
     start, other_start = (first_version(normalising(site), masked=True) for site in (0, 1))
     for name in ("normalization/mean", "normalization/variance"):
         assert np.array_equal(start[name], other_start[name])
 
-    results = [normalising(site)(make_context()).train(start, task()) for site in range(3)]
-    assert all(result.metrics["train_loss"] < 5 for result in results)
-    sizes = [result.examples for result in results]
-    mean, variance = (
-        np.average([result.weights[f"normalization/{name}"] for result in results], axis=0, weights=sizes)
-        for name in ("mean", "variance")
-    )
-    assert mean == pytest.approx(np.concatenate([x[:, :2] for x, _ in SITES]).mean(axis=0), rel=1e-5)
-    within_sites = np.concatenate([x[:, :2] - x[:, :2].mean(axis=0) for x, _ in SITES])
-    assert variance == pytest.approx(within_sites.var(axis=0), rel=1e-3)
+    weights, pooled = start, np.concatenate([x[:, :3] for x, _ in SITES])
+    for version in (1, 2, 3):
+        learners = [normalising(site)(make_context()) for site in range(3)]
+        results = [learner.train(weights, task()) for learner in learners]
+        assert all(result.metrics["train_loss"] < 5 for result in results)
+        sizes = [result.examples for result in results]
+        weights = {name: np.average([each.weights[name] for each in results], 0, sizes) for name in start}
+        assert all(learner.evaluate(weights).metrics["loss"] < 1000 for learner in learners)
+        assert weights["normalization/mean"] == pytest.approx(pooled.mean(axis=0), rel=1e-5)
+        if version > 1:
+            assert weights["normalization/variance"] == pytest.approx(pooled.var(axis=0), rel=1e-3)
 
 
 def test_without_masks_only_an_adapted_normalization_needs_the_consent_of_a_site() -> None:

@@ -20,7 +20,13 @@ from metisfl_learner.adapters.keras.names import input_names
 from metisfl_learner.adapters.keras.optimizer_state import OptimizerState, inner_optimizer
 from metisfl_learner.adapters.keras.pooling import pooled_sums
 from metisfl_learner.adapters.keras.token_loss import mean_over_tokens
-from metisfl_learner.adapters.keras.weights import load_weights, named_variables, statistics_in, weights_of
+from metisfl_learner.adapters.keras.weights import (
+    PooledVariances,
+    load_weights,
+    named_variables,
+    statistics_in,
+    weights_of,
+)
 from metisfl_learner.adapters.keras.widening import widen
 from metisfl_learner.checks.ignored_settings import check_setting, warn_of_ignored
 from metisfl_learner.checks.training_checks import check_steps, note_widening
@@ -129,6 +135,7 @@ class KerasLearner(Learner):
         variables = named_variables(model)
         self.not_trainable = [name for name, variable in variables.items() if id(variable) not in trainable_ids]
         self._model_statistics = statistics_in(model)
+        self._variances = PooledVariances(model)
 
     def initial_weights(self) -> Weights:
         return weights_of(self.model)
@@ -168,7 +175,7 @@ class KerasLearner(Learner):
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         self._seed(seed_generators(self.context, task.seed))
-        load_weights(self.model, weights)
+        load_weights(self.model, self._variances.to_train(weights))
         self._optimizer_state.restore()
         self._batch_size = task.batch_size
 
@@ -192,6 +199,7 @@ class KerasLearner(Learner):
         trained = weights_of(self.model)
         without_terms = () if self._terms is None or self._terms.applied else trained
         check_steps(self, task, weights, trained, without_terms)
+        trained = self._variances.to_send(weights, trained)
 
         reported = self.__metrics_to_report(logs, "train_")
         logged_examples = min(self._fitting.logged_examples or 0, self.train_examples)

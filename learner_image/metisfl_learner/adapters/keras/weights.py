@@ -45,9 +45,12 @@ def load_weights(model: keras.Model, weights: Weights) -> None:
     widen(model, [variable for name, variable in variables.items() if np.asarray(weights[name]).dtype == np.float32])
 
     # Until the first round has averaged the statistics of Normalization, each learner keeps its own.
-    for name in _adapted_variables(model):
-        if is_unfitted(np.asarray(weights[name])):
-            del variables[name]
+    for mean, name in _normalization_names(model):
+        if is_unfitted(variance := np.asarray(weights[name])):
+            del variables[mean], variables[name]
+        elif _is_within_sites(variance):
+            # As in scikit-learn, a column without variance is not scaled.
+            weights = {**weights, name: np.where(variance == 0, 1, np.abs(variance)).astype(variance.dtype)}
 
     # Training follows an evaluation of the same weights, and comparing them is faster than assigning them again.
     if all(np.array_equal(array_of(variable), weights[name]) for name, variable in variables.items()):
@@ -66,7 +69,8 @@ def load_weights(model: keras.Model, weights: Weights) -> None:
 
 def statistics_in(model: keras.Model) -> ModelStatistics | None:
     """Return the means and variances that `adapt` has given to the model's Normalization layers; None without any."""
-    arrays = {name: array_of(variable) for name, variable in _adapted_variables(model).items()}
+    variables = named_variables(model)
+    arrays = {name: array_of(variables[name]) for names in _normalization_names(model) for name in names}
     # Before `adapt`, each mean is 0 and each variance 1.
     if all((array == 0).all() or (array == 1).all() for array in arrays.values()):
         return None
@@ -74,15 +78,46 @@ def statistics_in(model: keras.Model) -> ModelStatistics | None:
     return ModelStatistics("the means and variances of a Normalization layer", list(arrays) if is_averaged else ())
 
 
+class PooledVariances:
+    """Fits the variances of a model's Normalization layers to all sites, in the first two masked sums.
+
+    The first gives the mean of all sites, and their variance within the sites, which is negated to mark it. To that,
+    each site adds the squared distance of its own mean in the second. Sums of squares would need only one sum, but
+    float32 would lose the variance of a column such as a year.
+    """
+
+    def __init__(self, model: keras.Model) -> None:
+        """Keep the site's own means. Call this before other weights are loaded."""
+        variables = named_variables(model)
+        self._layers = [(mean, variance, array_of(variables[mean])) for mean, variance in _normalization_names(model)]
+
+    def to_train(self, received: Weights) -> Weights:
+        """Return the weights from which a training starts."""
+        weights = dict(received)
+        for mean, variance, own_mean in self._layers:
+            if _is_within_sites(received[variance]):
+                weights[variance] = (own_mean - received[mean]) ** 2 + np.abs(received[variance])
+        return weights
+
+    def to_send(self, received: Weights, trained: Weights) -> Weights:
+        """Return the weights that a training has given, as they are added to the sum."""
+        return {**trained, **{name: -trained[name] for _, name, _ in self._layers if is_unfitted(received[name])}}
+
+
+def _is_within_sites(variance: Array) -> bool:
+    """Return whether a variance is the result of the first sum of `PooledVariances`."""
+    return bool((variance < 0).any() or not variance.any())
+
+
 def _normalizations(model: keras.Model) -> list[Any]:
     return [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
 
 
-def _adapted_variables(model: keras.Model) -> dict[str, Any]:
-    """Return the variables that `adapt` of a Normalization layer sets. A layer with given values has none."""
+def _normalization_names(model: keras.Model) -> list[tuple[str, str]]:
+    """Return the names of each mean and variance that `adapt` sets. A layer with given values has none."""
     layers = [layer for layer in _normalizations(model) if layer.weights]
-    ids = {id(variable) for layer in layers for variable in (layer.adapt_mean, layer.adapt_variance)}
-    return {name: variable for name, variable in named_variables(model).items() if id(variable) in ids} if ids else {}
+    names = {id(variable): name for name, variable in named_variables(model).items()} if layers else {}
+    return [(names[id(layer.adapt_mean)], names[id(layer.adapt_variance)]) for layer in layers]
 
 
 def _weight_bytes(layers: list[Any]) -> list[bytes]:
