@@ -113,7 +113,7 @@ def launch(
             scenario=scenario,
             folder=folder,
             uid=uid,
-            import_paths=(code.files, *code.import_paths),
+            code_for_ray={} if ray is None else study.for_workers(),
             frozen_code=code.kept,
             workers=workers,
             ray=ray,

@@ -20,7 +20,8 @@ class SimulationRequest:
     scenario: Scenario
     folder: RunFolder
     uid: str
-    import_paths: tuple[Path, ...]
+    code_for_ray: Mapping[str, bytes]
+    """The files that the workers in a Ray cluster get, by their names."""
     frozen_code: Path
     """The file with the copy of the code that the run keeps."""
     workers: int | None

@@ -48,7 +48,17 @@ def test_what_is_imported_or_listed_is_sent_and_kept_and_nothing_else(tmp_path, 
     write(tmp_path, files | UNUSED)
     selection = select(tmp_path, spec=spec_of(**learner))
     assert selection.sent.keys() == frozen(tmp_path, **learner).kept.files.keys() == files.keys()
+    assert frozen(tmp_path, **learner).for_workers().keys() == files.keys()
     assert [warning for warning in selection.warnings if "computed" in warning] == []
+
+
+def test_workers_get_only_the_imported_modules_and_packages_of_other_folders(tmp_path):
+    project, library = tmp_path / "project", tmp_path / "library"
+    own = {"learner.py": "import shared, models", "parts.py": ""}
+    imported = {"shared.py": "import parts", "models/__init__.py": "", "models/lazy.py": ""}
+    write(project, own | UNUSED)
+    write(library, imported | UNUSED | {"unused/__init__.py": ""})
+    assert Study.freeze(spec_of(), [project, library]).for_workers().keys() == own.keys() | imported.keys()
 
 
 def test_an_included_or_embedded_module_brings_its_imports(tmp_path):

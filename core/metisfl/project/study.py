@@ -10,13 +10,13 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from fnmatch import fnmatch
 from functools import cached_property
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from metisfl.project.file_rules import MAX_BYTES, SETTINGS_SUFFIXES, Reason, has_secret, secret_problem
 from metisfl.project.listing import Listing
-from metisfl.project.modules import possibly_imported, script_names
+from metisfl.project.modules import files_of, imported_files, possibly_imported, script_names
 from metisfl.project.records import looks_like_records
 from metisfl.spec import FederationSpec
 from metisfl.text import listed
@@ -108,6 +108,23 @@ class Study:
         modules = {name: kept[name] for name in kept if name.endswith(".py")}
         settings = {name: kept[name] for name in kept if name not in modules}
         return CodeFiles(sha256=sha256, files=modules, settings=settings, script=self.script, is_selected=True)
+
+    def for_workers(self) -> dict[str, bytes]:
+        """Return what a worker on another machine needs: the listed files, and the imported modules. Raises OSError."""
+        other_folders = [folder for folder in self.folders if folder.resolve() != self.project]
+
+        def read(name: str) -> bytes | None:
+            if name in self.files:
+                return self.files[name]
+            return next(((each / name).read_bytes() for each in other_folders if (each / name).is_file()), None)
+
+        files = imported_files([*self._own, *files_of(self.spec.learner.entrypoint)], read)
+        # `learner.files` cannot list the modules of a package outside the project, so that is sent whole.
+        packages = {name.partition("/")[0] for name in files.keys() - self.files.keys() if "/" in name}
+        for folder, package in product(other_folders, packages):
+            for path in (folder / package).rglob("*.py"):
+                files.setdefault(path.relative_to(folder).as_posix(), path.read_bytes())
+        return files
 
     def notes(self) -> Iterator[str]:
         """Yield what the user should know before the training."""

@@ -25,7 +25,7 @@ class FrozenCode:
 
     @property
     def files(self) -> Path:
-        """The folder with the study's files, for digests and for other machines."""
+        """The folder with the study's files, for digests."""
         return self.folder / "study-files"
 
     @property

@@ -256,7 +256,7 @@ class Coordination:
         from metisfl_simulation.workers.on_ray import ray_cluster
 
         variables = {name: self._environment[name] for name in (*THREAD_VARIABLES, *LIBRARY_DEFAULTS)}
-        return stack.enter_context(ray_cluster(request.ray, setup, request.import_paths, variables, request.ray_users))
+        return stack.enter_context(ray_cluster(request.ray, setup, request.code_for_ray, variables, request.ray_users))
 
     def _create_workers(self, setup: jobs.Setup, cluster: RayCluster | None) -> Sequence[Worker]:
         """Return actors in the Ray cluster, or else local processes."""

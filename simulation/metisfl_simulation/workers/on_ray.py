@@ -2,7 +2,7 @@
 
 import math
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import mkdtemp
@@ -12,7 +12,6 @@ from weakref import WeakKeyDictionary
 import ray
 
 from metisfl.host.search_path import put_standard_library_first
-from metisfl.user_code import given_class
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.loading import preload_in_workers
 from metisfl_simulation.errors import SimulationError
@@ -22,18 +21,15 @@ from metisfl_simulation.workers.jobs import Answer, Job, Setup, Version
 from metisfl_simulation.workers.pool import WorkerLostError
 from metisfl_simulation.workers.runner import Runner
 
-MAX_CODE_BYTES = 64 << 20
-
 
 @contextmanager
 def ray_cluster(
-    address: str, setup: Setup, import_paths: Iterable[Path], environment: Mapping[str, str], users: int = 1
+    address: str, setup: Setup, code: Mapping[str, bytes], environment: Mapping[str, str], users: int = 1
 ) -> Iterator[RayCluster]:
     """Connect to Ray. The cluster is divided among the `users`, the simulations that run at once.
 
     Raises SimulationError.
     """
-    code = _code_in(import_paths)
     try:
         ray.init(address=address)
     except (ConnectionError, ValueError, RuntimeError) as error:
@@ -143,23 +139,3 @@ async def _result(reference: Any) -> Any:
         raise SimulationError(f"a worker on Ray has failed: {error}") from error
     except ray.exceptions.RayError as error:
         raise WorkerLostError(f"Ray reports {type(error).__name__}") from error
-
-
-def _code_in(folders: Iterable[Path]) -> dict[str, bytes]:
-    """Return the source files of the modules and packages in these folders, by relative path.
-
-    Earlier folders take precedence.
-    """
-    files: dict[str, Path] = {}
-    for folder in folders:
-        source_files = [*folder.glob("*.py"), *folder.glob(given_class.PICKLES)]
-        for init_file in folder.glob("*/__init__.py"):
-            source_files += init_file.parent.rglob("*.py")
-        for file in source_files:
-            files.setdefault(str(file.relative_to(folder)), file)
-    if sum(file.stat().st_size for file in files.values()) > MAX_CODE_BYTES:
-        raise SimulationError(
-            f"the Python files beside the Federation have more than {MAX_CODE_BYTES >> 20} MiB; move it to a folder "
-            "with only its own code"
-        )
-    return {name: file.read_bytes() for name, file in files.items()}
