@@ -82,8 +82,9 @@ class MetricDetails:
         figures: dict[str, Any] = {}
         exact = self.known.own_metrics
         if AUC in sums and AUC in exact:  # Its histograms have the cells of every threshold.
-            metrics[AUC] = exact[AUC]
-            figures["roc_curve"] = roc_curve(version, MetricSource.LEARNERS, sums.pop(AUC), min_count, min_count)
+            curve = roc_curve(version, MetricSource.LEARNERS, sums.pop(AUC), min_count, min_count)
+            figures["roc_curve"] = curve
+            metrics[AUC] = curve.auc if curve else exact[AUC]
 
         matrix = sums.get(CONFUSION_MATRIX, np.zeros((1, 1))).round().astype(np.int64)
         if (hidden := hidden_cells(matrix, min_count)).any():

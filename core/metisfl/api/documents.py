@@ -158,7 +158,9 @@ class RocCurve(_Document):
     version: int
     source: str = Field(description="Learners or Evaluators")
     auc: float
-    true_positive_rates: list[float] = Field(description="At evenly spaced false positive rates from 0 to 1")
+    true_positive_rates: list[float] = Field(
+        description="At evenly spaced false positive rates from 0 to 1; empty if they would show a small count"
+    )
     thresholds: list[ThresholdMetrics] = Field(default=[], description="Only with two classes")
 
 

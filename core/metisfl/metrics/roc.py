@@ -3,10 +3,13 @@
 Histograms of different sites can be added, whereas a mean of their AUCs ignores how examples of different sites rank.
 """
 
+import math
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
+
+from metisfl.disclosure.counts import is_small
 
 BINS = 1024
 
@@ -89,6 +92,38 @@ def area(histograms: NDArray[np.float64]) -> float:
     if not has_both.any():
         return float("nan")
     return float((correctly_ordered_pairs[has_both] / pairs[has_both]).mean())
+
+
+def class_sizes(histograms: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Return the numbers of negative and of positive examples, with the shape (2, columns that have both)."""
+    sizes = histograms.reshape(2, BINS, -1).sum(axis=1)
+    return np.asarray(sizes[:, sizes.all(axis=0)])
+
+
+def area_decimals(histograms: NDArray[np.float64], min_count: int) -> int:
+    """Return the decimals at which any AUC is possible with any number of events, so that it does not reveal them.
+
+    An AUC is a multiple of 1 / (events · non-events), divided by the number of classes over which it is a mean.
+    """
+    sizes = class_sizes(histograms)
+    fewest = min_count if sizes.min() >= min_count else 1
+    fewest_pairs = fewest * (sizes.sum(axis=0) - fewest).sum()
+    return max(1, math.floor(math.log10(fewest_pairs)))
+
+
+def merged(histograms: NDArray[np.float64], min_count: int) -> NDArray[np.float64]:
+    """Return one label's histograms with neighbouring bins merged, until no bin has a small count of either class.
+
+    If there is no such division, all examples are in one bin.
+    """
+    counts = histograms.reshape(2, BINS)
+    result = np.zeros_like(counts)
+    group, rest = np.zeros(2), counts.sum(axis=1)
+    for index in np.flatnonzero(counts.any(axis=0))[::-1]:
+        group, rest = group + counts[:, index], rest - counts[:, index]
+        if not (rest.any() and is_small([group, rest], min_count).any()):
+            result[:, index], group = group, np.zeros(2)
+    return result.ravel()
 
 
 def area_error(histograms: NDArray[np.float64]) -> float:

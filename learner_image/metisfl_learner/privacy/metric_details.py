@@ -6,7 +6,6 @@ only the end of the run shows which one is the result, for which `metric_totals`
 
 import base64
 import json
-import math
 import zlib
 from collections.abc import Collection, MutableSequence
 from contextlib import suppress
@@ -14,7 +13,7 @@ from pathlib import Path
 
 from metisfl.host.files import append_line
 from metisfl.metrics import roc
-from metisfl.metrics.pooled import AUC, CELL_METRICS, DETAILED_METRICS, Sums, sums_of, values_of
+from metisfl.metrics.pooled import AUC, CELL_METRICS, DETAILED_METRICS, sums_of, values_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.floors import MIN_COUNT
@@ -45,20 +44,8 @@ def take_details(evaluation: pb.Evaluation) -> pb.Evaluation:
         if sums.name == AUC and AUC in own:
             for metric in (*evaluation.metrics, *evaluation.local_baseline):
                 if metric.name == AUC:
-                    metric.value = round(metric.value, _auc_decimals(sums_of(AUC, sums.values)))
+                    metric.value = round(metric.value, roc.area_decimals(sums_of(AUC, sums.values), MIN_COUNT))
     return details
-
-
-def _auc_decimals(histograms: Sums) -> int:
-    """Return the decimals at which any AUC is possible with any number of events, so that it does not reveal them.
-
-    An AUC is a multiple of 1 / (events · non-events), divided by the number of classes over which it is a mean.
-    """
-    sizes = histograms.reshape(2, roc.BINS, -1).sum(axis=1)
-    sizes = sizes[:, sizes.all(axis=0)]
-    fewest = MIN_COUNT if sizes.min() >= MIN_COUNT else 1
-    fewest_pairs = fewest * (sizes.sum(axis=0) - fewest).sum()
-    return max(1, math.floor(math.log10(fewest_pairs)))
 
 
 class StoredDetails:

@@ -5,7 +5,7 @@ import sqlite3
 import numpy as np
 import pytest
 from scipy.stats import binomtest
-from sklearn.metrics import roc_auc_score
+from sklearn.metrics import roc_auc_score, roc_curve
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
 from metisfl.metrics.intervals import OF_COUNTS
@@ -70,6 +70,30 @@ def test_the_history_has_the_roc_curve_without_its_histograms_and_small_cells():
     assert details.metrics["auc"].value == pytest.approx(roc_auc_score(targets, logits), abs=2e-3)
     assert details.roc_curve.thresholds
     assert not any(0 < round(50 * (1 - each.recall)) < 11 for each in details.roc_curve.thresholds)
+
+
+def test_the_roc_curve_has_true_points_and_no_step_of_a_few_examples():
+    matrix = [[1000, 0], [100, 0]]
+    targets, _ = examples_of(matrix)
+    logits = np.random.default_rng(0).normal(targets - 3.0, 1)
+    rates = np.array(stored(matrix, logits).roc_curve.true_positive_rates)
+    exact = np.interp(np.linspace(0, 1, 101), *roc_curve(targets, logits)[:2])
+    assert np.abs(rates - exact).max() < 0.11
+    assert np.count_nonzero(np.abs(rates - exact) < 0.01) > 8
+
+    # A curve through single events would often stay level, and then rise by a few hundredths.
+    levels = np.unique(np.round(100 * rates[1:][np.diff(rates) == 0]))
+    assert (np.diff(levels) >= 11).all()
+
+
+def test_neither_the_roc_curve_nor_the_auc_gives_a_small_number_of_events():
+    matrix = [[293, 0], [7, 0]]
+    targets, _ = examples_of(matrix)
+    logits = np.random.default_rng(0).normal(targets - 4.0, 1)
+    details = stored(matrix, logits)
+    assert not details.roc_curve.true_positive_rates
+    auc = details.metrics["auc"].value
+    assert auc == details.roc_curve.auc == round(auc, 2) == pytest.approx(roc_auc_score(targets, logits), abs=0.01)
 
 
 @pytest.mark.parametrize(("missed", "alarms"), [(1, 1), (10, 10), (3, 42), (48, 2), (50, 4), (0, 5)])

@@ -11,10 +11,11 @@ export class RocSection {
 
   update({ measured }) {
     const curves = measured.rocCurves ?? [], shown = JSON.stringify(curves);
+    const drawn = curves.filter(({ truePositiveRates }) => truePositiveRates.length);
     if (shown === this.shown) return;
     this.shown = shown;
-    show(find("#roc"), curves.length > 0);
-    find("#roc .cards").replaceChildren(...curves.map(rocCard));
+    show(find("#roc"), drawn.length > 0);
+    find("#roc .cards").replaceChildren(...drawn.map(rocCard));
     find("#thresholds").replaceChildren(...curves.filter(({ thresholds }) => thresholds?.length).flatMap(thresholdTable));
   }
 }
