@@ -178,7 +178,7 @@ class MaskedMetrics:
             min_count = max(self._tables.min_count, details.min_count)
             completed = details.with_total(self._report(question, metrics, sites, min_count))
             if spec.table is not None:
-                completed = completed.without_small_counts(version, max(spec.table.min_count, self._tables.min_count))
+                completed = completed.without_small_counts(version, max(spec.table.min_count, min_count))
         await self._store_thread.run(lambda store: store.record_details(version, completed))
 
     async def total_of_result[Answer](

@@ -29,6 +29,8 @@ class WarningReason(StrEnum):
     withdrawn when the work advances again."""
     TASK_FAILED = "TaskFailed"
     """A learner could not train, for example because its code raised an exception or its weights became NaN."""
+    TASK_REFUSED = "TaskRefused"
+    """A site's policy has refused a training task, or the creation of the initial model."""
     TASK_REPEATED = "TaskRepeated"
     """A learner's code or script crashed, and succeeded in a second attempt at the same task. A task gets no second
     attempt if it spends a privacy budget, was refused by an adapter, returns NaN, or has overwritten the weights that
@@ -209,12 +211,10 @@ class WarningReason(StrEnum):
     TABLE_NOT_COUNTED = "TableNotCounted"
     """A learner reads several tables, and only the first one is in the statistics."""
     PERSONS_NOT_COUNTED = "PersonsNotCounted"
-    """Persons can have several rows, and the threshold for hiding small counts was computed without counting the rows
-    of some persons. A statistic or a cell of a confusion matrix may therefore describe fewer than minCount persons. The
-    controller warns if a learner takes part in the statistics but does not report how many rows its persons have,
-    because it has stopped responding. A learner or evaluator warns if it sends a confusion matrix
-    and its own held-out rows would need a higher threshold. That can happen to evaluators, to learners that join late,
-    and if table.statistics is Disabled or Private."""
+    """A learner's held-out persons have several rows, and need a higher threshold for small counts than the statistics
+    have. A cell of the confusion matrix may therefore describe fewer than minCount persons. That can happen to
+    evaluators, to learners that join late, and if table.statistics is Disabled or Private. An external site that keeps
+    its counts for the result's masked total raises the threshold instead."""
     BUDGET_RECORD_LOST = "BudgetRecordLost"
     """A learner no longer knows how much privacy budget it has spent, because its state directory was lost or restored
     from a backup. The controller knows only a part of that amount, so the reported ε is a lower bound."""

@@ -166,7 +166,7 @@ class RowsOfPersons(_Question):
     kind: Literal["RowsOfPersons"] = "RowsOfPersons"
 
     def shape(self, table: TableSpec) -> Shape:
-        # The first value is that of `Moments`. It shows whether the same rows are behind both sums.
+        # The first value is the number of rows. It shows if a mask is left over.
         return Shape(1, len(persons.BOUNDS))
 
     def answer(self, counted: Counted) -> Summands:

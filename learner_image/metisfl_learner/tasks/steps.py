@@ -147,7 +147,8 @@ class TaskSteps:
         )
         if outcomes:
             self.gate.release_validation(evaluation, outcomes[-1], digest)
-        if context.tables.persons_not_counted and any(sums.name == CONFUSION_MATRIX for sums in evaluation.sums):
+        sent = evaluation.held.sizes if self.gate.masks_metrics else [sums.name for sums in evaluation.sums]
+        if context.tables.persons_not_counted and CONFUSION_MATRIX in sent:
             context.warn(
                 "PersonsNotCounted",
                 "held-out persons have several rows, and are not in the federation's exact statistics, so a cell of "

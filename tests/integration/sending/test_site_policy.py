@@ -63,6 +63,8 @@ async def test_trainings_are_counted_over_restarts_and_federations(tmp_path):
     async with controller(tmp_path / "second", federation(1, 2)) as addresses:
         with pytest.raises(PolicyError, match="all 3 trainings"):
             await learn(addresses["grpc"], 0, Adder, tmp_path, gate=policy(tmp_path, maxTrainings=3))
+        shown = await status(addresses)
+    assert ("TaskRefused" in shown, "TaskFailed" in shown) == (True, False)
     assert len(entries(tmp_path, "training")) == 3
 
 

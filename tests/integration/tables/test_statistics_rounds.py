@@ -165,20 +165,23 @@ async def test_statistics_count_persons(tmp_path, visits, min_count, spec, shown
     assert "PersonsNotCounted" not in [each["reason"] for each in warnings]
 
 
-async def test_statistics_warn_if_a_learner_is_lost_before_it_counts_persons(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("lost_at", "has_its_rows"), [("RowsOfPersons", False), ("Histograms", True)])
+async def test_statistics_count_the_persons_of_a_lost_learner_or_lack_its_rows(
+    tmp_path, monkeypatch, lost_at, has_its_rows
+):
     answer = SiteRows.answer
 
     def fail_at_second_site(self, question):
-        if self.rows == len(frame(1)) and "RowsOfPersons" in question:
+        if self.rows == 600 and lost_at in question:
             raise ValueError("lost")
         return answer(self, question)
 
     monkeypatch.setattr(SiteRows, "answer", fail_at_second_site)
     async with federation_of(tmp_path, 2, {**ONLY, "person": "id"}, selection={"minLearners": 1}) as (start, get):
-        sites = [reading(frame(number).assign(id=lambda rows: rows.index)) for number in range(2)]
+        sites = [reading(frame(0).assign(id=lambda rows: rows.index)), visiting(1, 15)]
         await asyncio.gather(*map(start, range(2), sites, strict=True))
-        assert (await get("statistics"))["minCount"] == 11
-        assert "PersonsNotCounted" in [each["reason"] for each in (await get("federation"))["warnings"]]
+        document = await get("statistics")
+    assert (document["learners"], document["minCount"]) == ((2, 256) if has_its_rows else (1, 11))
 
 
 @pytest.mark.parametrize("has_statistics", [True, False])

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from metisfl.api.documents import LearnerState
 from metisfl.api.warnings import FINAL_REASONS, WarningReason
+from metisfl.exits import POLICY_REFUSAL
 from metisfl.metrics.bounds import bound_names, bounded_names
 from metisfl.metrics.calibration import AT_MOST
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -155,9 +156,9 @@ class Monitor:
             case m.UpdateRejected(task, message):
                 self._warn_of_task(task, WarningReason.UPDATE_REFUSED, message, task.base_version + 1)
             case m.TaskFailed(task, message) if task.kind is Kind.TRAIN:
-                self._warn_of_task(task, WarningReason.TASK_FAILED, message, task.base_version + 1)
+                self._warn_of_task(task, _reason_of_failure(message), message, task.base_version + 1)
             case m.TaskFailed(task, message) if task.kind is Kind.INITIALISE:
-                self._warn_of_task(task, WarningReason.TASK_FAILED, message, 0)
+                self._warn_of_task(task, _reason_of_failure(message), message, 0)
             case m.TaskFailed(task, message) if task.kind is Kind.EVALUATE:
                 self._warn_of_task(task, WarningReason.EVALUATION_FAILED, message, task.base_version)
             case _:
@@ -341,9 +342,13 @@ class Monitor:
 
     def _cause(self, name: str) -> str:
         """Return the most specific known reason why no update of a learner is in the model."""
-        for reason in (WarningReason.UPDATE_REFUSED, WarningReason.TASK_FAILED):
+        for reason in (WarningReason.UPDATE_REFUSED, WarningReason.TASK_REFUSED, WarningReason.TASK_FAILED):
             if warning := self._warnings.get(reason, name):
                 return warning.message
         learner = self._registry.learners.get(name)
         known_cause = (learner.failure or learner.message) if learner else self._registry.refusals.get(name)
         return known_cause or "none arrived in time"
+
+
+def _reason_of_failure(message: str) -> WarningReason:
+    return WarningReason.TASK_REFUSED if message.startswith(POLICY_REFUSAL) else WarningReason.TASK_FAILED

@@ -128,12 +128,14 @@ class Statistics(SumsHost[Question]):
                 await self.commit(await self._private.collect(self._total))
                 return
 
+            # Learners can only drop out of later sums, so the first one has the persons of all of them.
+            table = table.model_copy(update={"min_count": await self._least_rows()})
+
             # Each question depends on the answers to the earlier ones: moments, histograms, and then quantiles.
             totals = Moments().totals(table, await self._total(Moments()))
             # A site may have restarted with another table since the columns were counted.
             totals = totals.with_at_least(self._plan().min_contributors or 0)
             rare_values, missing_at_few_sites = await self._values_of_few_sites()
-            table = table.model_copy(update={"min_count": await self._least_rows(totals.rows)})
 
             columns_by_batch = {name: totals.columns[name] for name in by_batch(table)}
             histograms = Histograms.after(replace(totals, columns=columns_by_batch))
@@ -159,23 +161,12 @@ class Statistics(SumsHost[Question]):
             document = document.with_indicators(document.indicated - missing_at_few_sites)
             await self.commit(document.model_copy(update={"excluded": excluded, "rarities": rarities}))
 
-    async def _least_rows(self, rows: int) -> int:
-        """Return the smallest number of rows that is certain to cover `minCount` persons.
-
-        `rows` is the number of rows at all sites together. Raises SumError.
-        """
+    async def _least_rows(self) -> int:
+        """Return the smallest number of rows that is certain to cover `minCount` persons. Raises SumError."""
         min_count = self.table.min_count
         if self.table.person is None or min_count == 1:
             return min_count
         total = await self._total(RowsOfPersons())
-        counted_rows = total.wide[0]
-        if counted_rows != rows:
-            self._warnings.add(
-                WarningReason.PERSONS_NOT_COUNTED,
-                "a learner was lost before it said how many rows its persons have, so a count, a bin or a mean can be "
-                f"that of fewer than table.minCount ({min_count}) persons; review the statistics and the "
-                "confusion matrices",
-            )
         return least_rows(total.counts, min_count)
 
     async def _values_of_few_sites(self) -> tuple[dict[str, list[bool]], set[str]]:

@@ -56,7 +56,7 @@ def test_a_run_that_does_not_need_the_learner_has_no_fault(fields):
         warning(learner=""),
         warning(learner="site-3"),
         warning(learner="site-1/ward-0"),
-        warning(message="refused by the site's policy, spec.minBatchSize: 8 is less than 16"),
+        warning("TaskRefused"),
     ],
     ids=["absent", "initial model", "secret", "removed", "has contributed to its group", "refusal"],
 )

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 
 from metisfl.api import WarningDocument
 from metisfl.api.warnings import WarningReason
-from metisfl.exits import POLICY_REFUSAL
 from metisfl.spec import FederationSpec
 from metisfl.spec.protocol import AsynchronousSpec
 from metisfl.spec.selection import SelectionType
@@ -37,7 +36,7 @@ def always_failed(
     for warning in warnings:
         # Secret participants have no names, and the task for the initial model has no round.
         is_failed_training = warning.reason in reasons and warning.learner and warning.last_round
-        if not is_failed_training or POLICY_REFUSAL in warning.message:
+        if not is_failed_training:
             continue
         learner, _, member = warning.learner.partition("/")
         lacks_update = warning.learner in without_update if member else learner not in contributions
