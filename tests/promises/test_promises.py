@@ -266,7 +266,7 @@ def test_each_field_of_the_policy_has_a_promise():
     # The gate sees no words. tests/unit/learner/tables/test_texts.py checks which ones reach the counts and the model.
     consents |= {"table.texts", "table.minTexts", "table.fineTuning"}
     consents |= {"languageModels", "unrelatedTexts"}  # tests/unit/offers/test_texts_and_persons.py
-    consents |= {"subgroups"}  # tests/integration/sending/test_intervals.py
+    consents |= {"fineScores", "subgroups"}  # tests/integration/sending/test_intervals.py
     consents |= {"modelStatistics"}  # tests/unit/learner/privacy/test_model_statistics.py
     consents |= {"plainUpdates"}  # tests/unit/learner/privacy/test_floors.py
     assert set(policy_fields()) - consents == set(oracle.PROMISES)

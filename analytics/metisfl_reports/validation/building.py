@@ -39,7 +39,7 @@ def validation_of(
 
     subgroups, notes = subgroup_rows(sums, values, grouping, document.min_count, is_own_data)
     if SCORES in sums and FINE not in sums and roc.are_coarse(sums[SCORES]):
-        notes.append("the scores are too close together for the bins of a site that is not upgraded, so auc is inexact")
+        notes.append("auc is inexact, because the scores lie close together, and a site lacks `fineScores: true`")
     has_classes = estimator.fewest("classes") >= document.min_count
     bins = [_merged_bins(risks, document.min_count) for risks in sums.get(RISKS, ()) if has_classes]
     # If the predicted class has no threshold of its own, its cells could differ by a few from another threshold's.

@@ -193,6 +193,11 @@ class PolicySpec(SpecModel):
     `table.minCount` events and non-events on. `metrics` and `maskedMetrics` still apply. Without this field, the site
     trains, but the metrics of all sites get no intervals."""
 
+    fine_scores: bool | None = None
+    """Whether those sums include a second histogram of scores, whose bins are 64 times narrower. It gives the AUC of
+    risks that lie close together, and tells more examples apart. Without this field, such an AUC gets a wider
+    interval."""
+
     subgroups: bool | None = None
     """Whether those sums may also leave for each value of the categories in a study's `table.subgroups`. A total can
     have small counts, which only the results hide. Without this field, the site trains, but the study gets no

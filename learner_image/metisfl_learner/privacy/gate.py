@@ -38,7 +38,7 @@ from metisfl.metrics.tokens import UNKNOWN
 from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
-from metisfl.sites.floors import MIN_COUNT, MIN_EXAMPLES
+from metisfl.sites.floors import MIN_COUNT
 from metisfl.sites.settings import SiteSettings
 from metisfl.user_code.code_digest import Code
 from metisfl.wire.layout import Buffer
@@ -618,7 +618,7 @@ class Gate:
         total."""
         has_trusted_noise = self.private_metrics and self.rules.trusts_noise(self.budget)
         if persons is not None and not has_trusted_noise:
-            withhold_metrics(evaluation, int(persons.sum()), self._min_persons, warn)
+            withhold_metrics(evaluation, int(persons.sum()), self.rules.min_persons, warn)
         if self.private_metrics:
             without_exact_metrics = pb.Evaluation(
                 task_id=evaluation.task_id,
@@ -655,7 +655,7 @@ class Gate:
         is_private = self._learners_add_noise or self.private_metrics
         if is_private or evaluation.examples < self.rules.min_examples:
             return
-        if outcomes.persons is not None and len(np.unique(outcomes.persons)) < self._min_persons:
+        if outcomes.persons is not None and len(np.unique(outcomes.persons)) < self.rules.min_persons:
             return
         evaluation.validation.SetInParent()  # Even an empty one lets the result say why it has no intervals.
         if not self.rules.intervals:
@@ -674,7 +674,7 @@ class Gate:
             allows_cells=self.rules.metric_details,
             allows_sums=lambda metric: self.rules.share_sums and allows(metric, masked=needs_masks),
             allows_own=lambda metric: shows_own and allows(metric, masked=False),
-            offers_fine_scores=self._terms is not None and self._terms.reads_fine_scores,
+            offers_fine_scores=bool(self._policy.fine_scores and self._terms and self._terms.reads_fine_scores),
         )
         if needs_masks:
             if message.sums and self.adds_to_totals:
@@ -756,16 +756,6 @@ class Gate:
                 if all(metric.name != calibration.AT_MOST for metric in evaluation.metrics):
                     bound = calibration.upper_bound(exact)
                     evaluation.metrics.add(name=calibration.AT_MOST, value=bound, examples=metric_sums.examples)
-
-    @property
-    def _min_persons(self) -> int:
-        """The fewest held-out persons behind a metric. A site's aggregator sees no persons, so its learners count."""
-        policy = self.rules.policy.group or self._policy
-        if policy.min_examples is not None:
-            return policy.min_examples
-        if self.masks_metrics:
-            return 0
-        return MIN_EXAMPLES if self._site.is_group_member else self.rules.floors.min_examples
 
     @property
     def _min_count(self) -> int:

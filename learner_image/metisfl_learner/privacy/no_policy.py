@@ -45,6 +45,7 @@ class NoPolicy:
     expressions = True
     allows_time_split = True
     allows_texts = True
+    fine_scores = True
     subgroups = True
     masked_votes = True
     gradient_steps = True

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.floors import FLOORS, MIN_COUNT, NO_FLOORS, Floors, is_strong
+from metisfl.sites.floors import FLOORS, MIN_COUNT, MIN_EXAMPLES, NO_FLOORS, Floors, is_strong
 from metisfl.sites.settings import SiteSettings
 from metisfl_learner.privacy.no_policy import NoPolicy
 from metisfl_learner.privacy.rules import PolicyRules
@@ -66,6 +66,9 @@ class SiteRules:
     min_count: int
     """The site's own `table.minCount`, below which it hides the counts in its metrics."""
 
+    min_persons: int
+    """The fewest held-out persons behind a metric. Masked metrics lift the floor, but not a policy's own limit."""
+
     min_row_difference: int
     """Two sets of rows are similar if they differ by fewer persons than this, or than the study's `table.minCount`."""
 
@@ -97,7 +100,8 @@ class SiteRules:
 
 
 def resolve(site: SiteSettings, terms: Terms | None = None) -> SiteRules:
-    """Return the rules of a site. The `terms` only say whether the study is one of its `earlier_studies`."""
+    """Return the rules of a site. The `terms` say whether the study is one of its `earlier_studies`, and whether it
+    masks metrics."""
     defaults = _without_policy(site, terms)
     return defaults if site.policy is None else _with_policy(site, site.policy, defaults)
 
@@ -113,6 +117,7 @@ def _without_policy(site: SiteSettings, terms: Terms | None) -> SiteRules:
     floors = FLOORS if has_floors else NO_FLOORS
     # A site's aggregator sees neither rows nor what a model has of them, so the learners behind it check that.
     guards_rows = has_floors or site.is_group_member or site.is_behind_aggregator
+    counts_persons = (has_floors or site.is_group_member) and not (terms and terms.masks_metrics)
     return SiteRules(
         policy=PolicyRules(NoPolicy(), site.own_parameters, reserves_table_options=False),
         has_floors=has_floors,
@@ -130,6 +135,7 @@ def _without_policy(site: SiteSettings, terms: Terms | None) -> SiteRules:
         share_sums=site.share_sums,
         hides_sizes=False,
         min_count=floors.min_count,
+        min_persons=MIN_EXAMPLES if counts_persons else 0,
         min_row_difference=MIN_COUNT if guards_rows else 1,
         refuses_similar_files=guards_rows and not site.allows_similar_rows,
         # A site's aggregator sees no rows, so the learners that it has started pool their rare values.
@@ -167,6 +173,7 @@ def _with_policy(site: SiteSettings, whole_policy: PolicySpec, defaults: SiteRul
         share_sums=site.share_sums,
         hides_sizes=True,
         min_count=table.min_count or floors.min_count,
+        min_persons=_stated_or(whole_policy.min_examples, defaults.min_persons),
         # Without a minimum of the site's own, a study could switch the comparison off with its `table.minCount`.
         min_row_difference=table.min_count or MIN_COUNT,
         refuses_similar_files=policy.row_sets != "Warn"

@@ -31,6 +31,7 @@ sentValues: []  # Names of the values that the code may send back, without masks
 maskedMetrics: [calibration, c_index]  # Further metrics, which leave only in masked totals over several sites.
 # metricDetails: true  # Also send histograms of scores, and the cells behind precision and recall, without masks.
 intervals: true  # This site's own 95 % intervals and rounded events, and masked sums for those of all sites.
+fineScores: true  # Those masked sums include a finer histogram, for the AUC of risks that lie close together.
 subgroups: true  # Those masked sums also for each value of the categories that a study names, such as sex.
 maskedVotes: true  # While a site is absent, this one votes under masks on which version is better.
 

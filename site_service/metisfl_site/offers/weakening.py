@@ -114,7 +114,7 @@ RULES: Mapping[str, _IsWeaker] = {
     "policy.modelStatistics": _is_set,
     "policy.parameters": _allows_more_values,
     **{f"policy.{name}": _is_set for name in ("expressions", "maskedVotes", "gradientSteps")},
-    **{f"policy.{name}": _is_set for name in ("intervals", "subgroups")},
+    **{f"policy.{name}": _is_set for name in ("intervals", "fineScores", "subgroups")},
     **{f"policy.table.{name}": _is_set for name in ("otherValues", "reportUnits", "splitByTime", "texts")},
     **{f"policy.{name}": _is_set for name in ("table.fineTuning", "languageModels", "unrelatedTexts")},
     "policy.regressionDetails": lambda old, new: not old or new == "Always",

@@ -161,6 +161,37 @@ async def test_if_one_site_lacks_a_permission_it_trains_and_nobody_sends_those_s
         assert [permission] not in [entry["names"] for entry in entries(tmp_path / str(site), "total")]
 
 
+@pytest.mark.parametrize("has_persons", [False, True])
+async def test_the_masked_total_hides_the_cells_of_a_few_persons_also_without_statistics(tmp_path, has_persons):
+    class FewMissed(Hospital):
+        def evaluate(self, weights):
+            matrix = np.array([[len(self.y) - 8, 0], [8, 0]], float) if self.site < 2 else np.diag([len(self.y), 0.0])
+            return Evaluation(len(self.y), {"loss": 1.0}, sums={"confusion_matrix": matrix})
+
+    table = TABLE | ({"person": "id"} if has_persons else {})
+    result = await result_of(tmp_path, [with_policy(**PERMITTED)] * 3, MASKS, table, FewMissed)
+    (matrix,) = result["confusionMatrices"] + result["partialConfusionMatrices"]
+    assert matrix["counts"][1][0] == (None if has_persons else 16)
+
+
+@pytest.mark.parametrize("is_allowed", [False, True])
+async def test_the_finer_histogram_of_scores_needs_its_own_permission(tmp_path, received, is_allowed):
+    class Narrow(Hospital):
+        def __init__(self, context):
+            super().__init__(context)
+            self.x = self.x / 200 - 4
+
+    gate = with_policy(**PERMITTED, **({"fineScores": True} if is_allowed else {}))
+    (validation,) = (await result_of(tmp_path, [gate] * 3, MASKS, learner=Narrow))["validations"]
+    assert any("fine" in each.validation.shapes for each in received) == is_allowed
+    assert any("`fineScores: true`" in note for note in validation["notes"]) != is_allowed
+
+    rows = pd.concat([Hospital.held_out[site] for site in range(3)])
+    exact, auc = oracle.roc_auc_score(rows.ill, rows.x), validation["overall"]["metrics"]["auc"]
+    assert auc["lower"] < exact < auc["upper"]
+    assert (abs(auc["value"] - exact) < 0.005) == is_allowed
+
+
 @pytest.mark.parametrize(
     ("gate", "privacy", "needed"),
     [

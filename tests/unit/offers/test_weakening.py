@@ -27,6 +27,7 @@ PAIRS = [
     ({}, {"maskedVotes": True}),
     ({}, {"modelStatistics": True}),
     ({}, {"intervals": True}),
+    ({}, {"fineScores": True}),
     ({}, {"subgroups": True}),
     ({}, {"gradientSteps": True}),
     ({}, {"sentValues": ["a"]}),

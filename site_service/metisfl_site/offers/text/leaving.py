@@ -66,6 +66,7 @@ _TRUSTED = "the coordinator sees exact totals, also of groups that results hide,
 _LEAVES_OUT_SUBGROUP = "regressionDetails: this site leaves out a small subgroup, whose sums can follow by subtraction"
 _REFUSES_SUBGROUP = "this site refuses that model if it has a small subgroup"
 _NOT_MASKED = "not masked: the coordinator reads this site's own values, which can show counts of a few persons"
+_BOUNDED = "the loss is exact; the AUC is rounded, and an accuracy with few errors leaves only as bounds"
 _MEASURES = "Measures of how well the model does on this site's data"
 
 
@@ -242,10 +243,11 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
         yield from _private_metrics(privacy.private_evaluations, dataset)
         return
     sends_details = dataset.share_sums and dataset.policy.metric_details
-    risk = ", and can show counts of a few persons" if sends_details else ""
-    yield Plain(f"{_MEASURES}. They are exact and not masked{risk}.")
+    precision = "exact" if dataset.policy.metric_details else "exact, rounded or given as bounds"
+    yield Plain(f"{_MEASURES}. They are {precision}. They are not masked, and can show counts of a few persons.")
     names = "all that the code reports" if dataset.policy.metrics is None else ", ".join(dataset.policy.metrics)
-    yield row("metrics", f"{names}; exact, from at most {terms.most_evaluations} evaluations")
+    yield row("metrics", f"{names}; from at most {terms.most_evaluations} evaluations")
+    yield row("", "exact" if dataset.policy.metric_details else _BOUNDED)
     if terms.table is None and dataset.share_sums and PERPLEXITY in (dataset.policy.metrics or [PERPLEXITY]):
         yield row("", "with the number of held-out tokens, if a metric is a mean over tokens")
     if terms.local_baseline:
@@ -303,6 +305,8 @@ def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
 def _validation_sums(terms: StudyTerms, dataset: Dataset, protection: str) -> _Lines:
     if dataset.policy.intervals and dataset.share_sums and terms.differential_privacy is None:
         yield row("intervals", f"histograms of risks, and sums of products of each person's counts; {protection}")
+        if dataset.policy.fine_scores:
+            yield row("", "fineScores: also a histogram whose bins are 64 times narrower")
         if dataset.policy.subgroups and terms.table and terms.table.subgroups:
             yield row("subgroups", f"the same for each value of {', '.join(terms.table.subgroups)}; {protection}")
 
