@@ -187,6 +187,7 @@ class Loop:
         complete(trained, self._evaluate)
         with refusals(self._exchange):
             self._check_version()
+            _refuse_import_by_worker()
             doubts: dict[str, str] = {}
             described = LearnerExamples(
                 _describe_examples("examples", examples, doubts),
@@ -407,6 +408,17 @@ def refusals(exchange: Exchange) -> Iterator[None]:
     except (ValueError, TypeError) as error:
         exchange.write(REFUSAL, {"reason": str(error)})
         raise
+
+
+def _refuse_import_by_worker() -> None:
+    """Raise ValueError if multiprocessing is importing the script, as it does to start a DataLoader's workers."""
+    # During that import, the script has this name. Afterwards, it also becomes `__main__`.
+    script = sys.modules.get("__mp_main__")
+    if script is not None and script.__name__ == "__mp_main__" and script is not sys.modules["__main__"]:
+        raise ValueError(
+            "a worker process, such as that of a DataLoader, has imported the script and begun to train again; put "
+            'the script\'s work under `if __name__ == "__main__":`, which Python requires for workers'
+        )
 
 
 def _describe_examples(name: str, examples: Any, warnings: dict[str, str]) -> ExampleSet:

@@ -123,6 +123,7 @@ def test_a_script_runs_with_the_sites_launcher_and_two_ranks(consortium):
         script.write(
             "import socket, sys\n"
             f"reached = socket.socket().connect_ex({outside.getsockname()}) == 0\n"
+            "rank, ranks = os.environ['RANK'], os.environ['WORLD_SIZE']\n"
             "print(f'rank {rank} of {ranks}, {sys.argv[1:]}, reached {reached}')\n"
         )
         script.flush()

@@ -1,6 +1,7 @@
 """A script declares names and is refused as a learner class is, and is told about checkpoints of its local model."""
 
 import copy
+import runpy
 from types import SimpleNamespace
 
 import numpy as np
@@ -55,6 +56,15 @@ def test_a_loop_declares_the_classes_of_its_data_or_model(tmp_path, options, exp
 def test_names_in_another_form_are_refused(tmp_path):
     with pytest.raises(ScriptRefusedError, match="input_names must be a dictionary"):
         two_rounds(context(tmp_path), lambda: list(script.rounds({}, examples=1, input_names=["age"])))
+
+
+def test_a_script_that_a_worker_imports_is_told_to_guard_its_work(tmp_path):
+    (file := tmp_path / "train.py").write_text(
+        "from metisfl_learner import script\nlist(script.rounds({}, examples=1))"
+    )
+    # This is how multiprocessing imports the main module of a worker.
+    with pytest.raises(ScriptRefusedError, match='under `if __name__ == "__main__":`'):
+        two_rounds(context(tmp_path), lambda: runpy.run_path(str(file), run_name="__mp_main__"))
 
 
 def test_an_unknown_trainer_is_refused_with_the_alternative(tmp_path):

@@ -180,9 +180,10 @@ def run_script_template(folder):
         patch.setattr(sys, "dont_write_bytecode", True)
         site = script.ScriptContext(parameters={"device": SECOND_DEVICE}, state_dir=folder)
         patch.setattr(script, "context", lambda: site)
-        patch.setattr(script, "rounds", lambda *_, **__: range(1))
-        names = runpy.run_path(str(template / "train.py"))
-    return {state["exp_avg"].device.type for state in names["optimizer"].state.values()}
+        kept = []
+        patch.setattr(script, "rounds", lambda *_, keep, **__: kept.extend(keep) or range(1))
+        runpy.run_path(str(template / "train.py"), run_name="__main__")
+    return {state["exp_avg"].device.type for state in kept[0].state.values()}
 
 
 def test_the_script_template_trains_on_the_device_and_saves_for_the_cpu(second_device, tmp_path):
