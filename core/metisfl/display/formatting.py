@@ -169,6 +169,10 @@ def compiling(progress: KernelProgress) -> str:
     return f"compiling kernels, which later runs reuse: {progress.ready} of {progress.needed}"
 
 
+NOISE_ERROR = "± is the standard error of the privacy noise"
+"""The remark beside a metric of a private run."""
+
+
 def printable(text: str) -> str:
     """Replace each character that is not printable with `?`, so that a user's text cannot control a terminal."""
     return "".join(character if character.isprintable() else "?" for character in text)

@@ -6,7 +6,7 @@ from typing import Any
 
 from metisfl.api import Caveat
 from metisfl.display.caveats import CaveatKind, result_facts
-from metisfl.display.formatting import duration, evaluators_name
+from metisfl.display.formatting import NOISE_ERROR, duration, evaluators_name
 from metisfl.display.intervals import supported_digits
 from metisfl.display.rows import rows_facts
 from metisfl.faults import RunFaults, fault_in
@@ -206,7 +206,8 @@ def _result_facts(federation: Json) -> list[tuple[str, str]]:
     caveats = [Caveat.model_validate(caveat) for caveat in result.get("caveats", [])]
     facts = result_facts(result.get("version"), caveats, result.get("namedModels", ()), if_earlier=if_earlier)
     for entry in result.get("metrics", []):
-        facts.append((entry["name"], ", ".join(filter(None, [_value_with_error(entry), entry.get("coverage")]))))
+        parts = [_value_with_error(entry), entry.get("coverage"), entry.get("error") and NOISE_ERROR]
+        facts.append((entry["name"], ", ".join(filter(None, parts))))
     for entry in result.get("evaluatorMetrics", []):
         facts.append((evaluators_name(entry["name"]), _value_with_error(entry)))
     if trained_on := result.get("trainedOn"):

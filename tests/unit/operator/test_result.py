@@ -71,7 +71,8 @@ def test_a_metric_says_if_a_site_has_not_evaluated_the_result(status, examples, 
     assert written.metrics == written.result.metrics
 
     shown = resource() | {"status": written.model_dump(mode="json", by_alias=True, exclude_none=True)}
-    assert formatting.result_lines(shown)[0] == f"  accuracy  {value}{remark}"
+    noise = ", ± is the standard error of the privacy noise" if error else ""
+    assert formatting.result_lines(shown)[0] == f"  accuracy  {value}{remark}{noise}"
 
 
 def test_until_there_is_a_result_the_newest_evaluated_version_stands_in(status):

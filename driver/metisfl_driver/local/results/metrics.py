@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 
 from metisfl.api import FederationDocument, MetricValue, ModelDocument, RoundDocument
-from metisfl.display.formatting import evaluators_name, printable
+from metisfl.display.formatting import NOISE_ERROR, evaluators_name, printable
 from metisfl.display.intervals import metric_title, supported_digits
 from metisfl.display.rows import partial_coverage
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
@@ -63,6 +63,8 @@ def metric_texts(document: FederationDocument, *, says_if_pooled: bool = True) -
             parts.append(f"95 % CI {' to '.join(limits)} from {plural(metric.examples, 'example')}")
         if name in coverage:
             parts.append(coverage[name])
+        if metric.error:
+            parts.append(NOISE_ERROR)
         texts[name] = ", ".join(parts)
     return texts
 

@@ -117,7 +117,8 @@ def test_an_interrupted_run_says_if_a_site_has_not_evaluated_its_metric(tmp_path
     auc = MetricValue(name="auc", value=0.79, version=2, examples=270, pooled=True, error=0.021)
     latest = federation_document(rounds(2)).model_copy(update={"metrics": [auc]})
     lines = result_lines(interrupted(latest, "stopped", 1.0), RunFolder(tmp_path), "resume")
-    assert lines[1] == "  auc      0.79 ± 0.021 (version 2), pooled, on 270 of 360 held-out examples"
+    noise = "± is the standard error of the privacy noise"
+    assert lines[1] == f"  auc      0.79 ± 0.021 (version 2), pooled, on 270 of 360 held-out examples, {noise}"
 
 
 def test_the_text_of_a_warning_is_printed_once(tmp_path: Path) -> None:
