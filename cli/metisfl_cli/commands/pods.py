@@ -84,7 +84,8 @@ def resume(name: str, namespace: str | None, kube_context: str | None, overrides
     """Continue the run in FOLDER, or continue Federation NAME after `metisfl suspend`.
 
     A run continues with your current code and with the settings that it has stored, including earlier --set options.
-    The exit status is that of `metisfl run`.
+    From its Federation file, it takes only the faults that you have added to spec.accept. The exit status is that of
+    `metisfl run`.
 
     \b
     Examples:

@@ -7,8 +7,11 @@ from pathlib import Path
 import click
 from rich.console import Console
 
+from metisfl.faults import Fault
 from metisfl.host.disks import DiskError
 from metisfl.host.extras import LOCAL
+from metisfl.spec import FederationFile, SpecError
+from metisfl.text import listed
 from metisfl_cli.extras import require
 from metisfl_cli.options import DiskFailed
 from metisfl_driver.display.choice import display_for
@@ -36,7 +39,7 @@ def resume_run(run: FolderRun, overrides: Sequence[str] = ()) -> int:
     try:
         origin = _read_origin(run)
         with chdir(origin.directory):
-            definition = Definition.stored_in(run.folder, origin.project, overrides)
+            definition = _definition(run, origin, overrides)
             outcome = definition.run(
                 definition.freeze(origin.import_paths),
                 run.folder,
@@ -55,8 +58,40 @@ def resume_run(run: FolderRun, overrides: Sequence[str] = ()) -> int:
     return outcome.exit_code
 
 
+def _definition(run: FolderRun, origin: Origin, overrides: Sequence[str]) -> Definition:
+    """Return the run's stored settings, with the faults that the user has since accepted in its Federation file.
+
+    The message of a fault asks for that edit. Raises DefinitionError and OSError.
+    """
+    stored = Definition.stored_in(run.folder, origin.project, overrides)
+    file = origin.file
+    if not (file and file.exists() and file.stat().st_mtime > run.folder.origin.stat().st_mtime):
+        return stored
+
+    accepted = stored.federation.spec.accept or []
+    added = [fault for fault in _accepted_in(file) if fault not in accepted]
+    taken = f"takes only {listed(added)} from its spec.accept" if added else "keeps its stored settings"
+    click.echo(
+        f"note: {file} was edited, but the run {taken}; to apply the whole file, use "
+        f"`metisfl run FILE --output {run} --resume`",
+        err=True,
+    )
+    if not added:
+        return stored
+    return Definition.stored_in(run.folder, origin.project, [*overrides, f"accept=[{', '.join([*accepted, *added])}]"])
+
+
+def _accepted_in(file: Path) -> Sequence[Fault]:
+    """Return `spec.accept` of a Federation file. An invalid file has none, because the run does not need it."""
+    try:
+        return FederationFile.read(file).federation(()).spec.accept or ()
+    except SpecError as error:
+        click.echo(f"warning: the spec.accept of {file} cannot be read: {'; '.join(error.problems)}", err=True)
+        return ()
+
+
 def _read_origin(run: FolderRun) -> Origin:
-    """Return how the run was started, and note if its Federation file has changed since. Raises RunFolderError."""
+    """Return how the run was started. Raises RunFolderError."""
     resume_options = f"--output {run} --resume"
     if run.folder.simulation.exists():
         raise RunFolderError(
@@ -70,11 +105,4 @@ def _read_origin(run: FolderRun) -> Origin:
             raise RunFolderError(
                 f"the run has used {path}, which no longer exists; run `metisfl run FILE {resume_options}`"
             )
-
-    if origin.file and origin.file.exists() and origin.file.stat().st_mtime > run.folder.origin.stat().st_mtime:
-        click.echo(
-            f"note: {origin.file} was edited, but the run keeps its stored settings; to apply the file, use "
-            f"`metisfl run FILE {resume_options}`",
-            err=True,
-        )
     return origin

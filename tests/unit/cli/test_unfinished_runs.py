@@ -1,5 +1,6 @@
 """The result of a run that has not ended, in its folder and in its archive."""
 
+import os
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -17,7 +18,10 @@ from metisfl.wire.model_files import PUBLISHED_FOLDER
 from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.state.data_sizes import ReportedSize
 from metisfl_controller.state.store import Store
+from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.marker import RunIdentity
+from metisfl_driver.local.folder.origin import Origin
+from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.prediction import PredictionError
 from metisfl_driver.prediction.stored import open_result
 from tests.support.committed_versions import record
@@ -120,3 +124,28 @@ def test_open_model_gives_the_result_so_far_and_names_a_file_of_an_earlier_end(c
     with metisfl.open_model(folder) as file:
         assert file == metisfl.find_model(folder)
     assert "which lacks the later rounds" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("edit", "accepted", "note"),
+    [
+        ("accept: [ModelDiverged]", ["UnitsDiffer", "ModelDiverged"], "takes only ModelDiverged from its spec.accept"),
+        ("training: {epochs: 7}", ["UnitsDiffer"], "keeps its stored settings"),
+        ("accept: [Unknown]", ["UnitsDiffer"], "the spec.accept of"),
+    ],
+)
+def test_resume_takes_the_faults_that_were_accepted_in_the_file(metisfl, monkeypatch, edit, accepted, note):
+    folder = RunFolder.existing(interrupted_run().absolute())
+    file = Path("study.yaml").absolute()
+    file.write_text(f"{FEDERATION}  {edit}\n")
+    Origin(directory=file.parent, project=file.parent, file=file).save(folder)
+    os.utime(folder.origin, (0, 0))
+    specs = []
+
+    def run(definition, *_, **__):
+        specs.append(definition.federation.spec)
+        raise DefinitionError("no process starts")
+
+    monkeypatch.setattr(Definition, "run", run)
+    assert note in metisfl("resume", "./run", "--set", "accept=[UnitsDiffer]").stderr
+    assert [(spec.accept, spec.training.epochs == 7) for spec in specs] == [(accepted, False)]
