@@ -14,7 +14,7 @@ from metisfl_reader.cells import Cells
 from metisfl_reader.errors import CellError, TableError, shown
 from metisfl_reader.labels import contradict_codes, distinct_codes, labels_of
 from metisfl_reader.numbers import MISSING, Notation
-from metisfl_reader.options import ARROW, PREFIX, ColumnOptions
+from metisfl_reader.options import ARROW, PREFIX, ColumnOptions, FileOptions
 
 ABSENT = -1
 UNKNOWN = -2
@@ -97,6 +97,15 @@ def _finder(texts: Sequence[str]) -> Callable[[str], int | None]:
         return None
 
     return find
+
+
+def mapped_values(values: Sequence[str], options: FileOptions, name: str) -> list[str]:
+    """Return what these values of a file mean in the column `name`, without those that the options call missing."""
+    own = options.of(name)
+    meanings = dict.fromkeys([*options.missing, *own.missing], "") | dict(own.values)
+    find, meant = finder(list(meanings)), list(meanings.values())
+    mapped = (value if (index := find(value)) is None else meant[index] for value in values)
+    return list(dict.fromkeys(filter(None, mapped)))
 
 
 def without_midnight(text: str) -> str:

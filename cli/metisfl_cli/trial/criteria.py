@@ -1,4 +1,4 @@
-"""Compares the metrics by which a study chooses its result and its end with the sites' policies. Pure."""
+"""Compares the metrics that a study needs for its result, its end and its intervals with the sites' policies. Pure."""
 
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
@@ -7,7 +7,9 @@ from metisfl.metrics.pooled import CELL_METRICS
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec import FederationSpec
 from metisfl.spec.termination import MetricSource
+from metisfl.text import listed
 from metisfl_learner.privacy.rules import PolicyRules
+from metisfl_learner.privacy.validation import metrics_behind
 
 _KEEPS_CELLS = (
     "it keeps the counts behind {metric} to itself, so {paths} cannot work: choose loss, accuracy or auc, set "
@@ -47,6 +49,25 @@ def withheld_metrics(spec: FederationSpec, policies: Mapping[str, PolicySpec]) -
                 for site in rules:
                     if site not in withholding and not policies[site].metric_details:
                         yield Withheld(site, _KEEPS_CELLS.format(metric=metric, paths=paths), defeats_criterion=True)
+
+
+def withheld_intervals(spec: FederationSpec, policies: Mapping[str, PolicySpec]) -> Iterator[Withheld]:
+    """Yield the sites whose policies allow intervals, but not all metrics behind those of a table's model."""
+    table = spec.derived_table
+    if table is None or table.event or not spec.kind.facts.has_rounds or spec.differential_privacy:
+        return
+    if (target := table.target_column) is None:
+        return
+    needed = list(metrics_behind(bool(target.values), has_scores=bool(target.values)))
+    for site, policy in policies.items():
+        is_masked = spec.masks_metrics or not policy.metric_details
+        lacking = [metric for metric in needed if not PolicyRules(policy).allows_metric(metric, masked=is_masked)]
+        if policy.intervals and lacking:
+            message = (
+                f"its policy withholds {listed(lacking)}, so the metrics of all sites will have no intervals: ask the "
+                f"site to add that to its policy's {'maskedMetrics' if is_masked else 'metrics'}"
+            )
+            yield Withheld(site, message, defeats_criterion=False)
 
 
 def _remedy(spec: FederationSpec, source: MetricSource, rules: PolicyRules, metric: str) -> str:

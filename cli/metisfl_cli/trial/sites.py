@@ -18,7 +18,7 @@ from metisfl.spec.kinds import Kind
 from metisfl.spec.table import ColumnSpec, ColumnType, TableSpec, comparable
 from metisfl.text import listed
 from metisfl_cli.offer_making import OfferedCode, OfferedFederation, check_can_be_offered
-from metisfl_cli.trial.criteria import Withheld, withheld_metrics
+from metisfl_cli.trial.criteria import Withheld, withheld_intervals, withheld_metrics
 from metisfl_cli.trial.learner_class import may_take_gradient_steps
 from metisfl_driver.local.definition import Definition
 from metisfl_learner.privacy import floors
@@ -67,7 +67,8 @@ def verdicts(definition: Definition, folder: Path, include: Sequence[str] = ()) 
     datasets = {
         site: found.spec.datasets.get(federation.spec.learner.dataset or "") for site, found in descriptions.items()
     }
-    withheld = list(withheld_metrics(federation.spec, {site: data.policy for site, data in datasets.items() if data}))
+    policies = {site: data.policy for site, data in datasets.items() if data}
+    withheld = [*withheld_metrics(federation.spec, policies), *withheld_intervals(federation.spec, policies)]
     for group in groups:
         description = descriptions.get(group.name)
         if description is None:
@@ -233,7 +234,7 @@ def _compare_columns(spec: TableSpec, table: Table, options: FileOptions, found:
             if not declared.optional:
                 found.refusals.append(f"it has no column {heading!r} that a study may read")
         elif declared not in person_columns and declared.type not in (ColumnType.DATE, ColumnType.TEXT):
-            refusal, doubt = _compare_column(declared, column)
+            refusal, doubt = _compare_column(declared, column, options)
             if refusal:
                 misfits.append(refusal)
             if doubt:
@@ -255,13 +256,13 @@ def _doubts_about_values(spec: TableSpec, *, clips: bool) -> Iterator[str]:
         yield f"it refuses rare values that are not declared, which it may have in {listed(category_names)}"
 
 
-def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
+def _compare_column(declared: ColumnSpec, column: Column, options: FileOptions) -> tuple[str, str]:
     """Compare a declared column with the site's, and return a reason for refusal and a doubt. Each may be empty."""
-    from metisfl_reader.categories import finder
+    from metisfl_reader.categories import finder, mapped_values
     from metisfl_reader.numbers import LIMIT_SIGN
 
     name = f"column {declared.name!r}"
-    values = column.values or []
+    values = mapped_values(column.values or [], options, declared.name)
     if column.type == "Other":
         return "", f"{name} seems to hold identifiers, dates or free text"
 

@@ -5,13 +5,16 @@ Nothing of its own may give the site's exact events, because the total would the
 
 import json
 from collections.abc import Callable, Iterator
+from functools import cache
 
+from metisfl import logs
 from metisfl.disclosure.counts import rounded_count
 from metisfl.display.intervals import supported_fields
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, OF_CELLS, OF_COUNTS, SLOPE, Estimator, extreme_interval
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
 from metisfl.metrics.validation import FINE, Outcomes, packed, shapes_of, validation_sums
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.text import listed
 
 _PERMITTED_AS = {SLOPE: CALIBRATION, OBSERVED_EXPECTED: CALIBRATION, "log_loss": "loss", "specificity": "recall"}
 """The names by which a policy's `metrics` allows the metrics that only a validation has."""
@@ -34,7 +37,10 @@ def validation_message(
     sums = validation_sums(outcomes)
     if not sums:
         return message
-    if all(map(allows_sums, _revealed_metrics(outcomes))):
+    needed = metrics_behind(bool(outcomes.classes), has_scores=outcomes.logits is not None)
+    if withheld := [metric for metric in needed if not allows_sums(metric)]:
+        _log_withheld(listed(withheld))
+    else:
         offered = {name: each for name, each in sums.items() if offers_fine_scores or not name.endswith(FINE)}
         message.shapes = json.dumps(shapes_of(offered))
         message.sums = packed(offered)
@@ -52,7 +58,17 @@ def validation_message(
     return message
 
 
-def _revealed_metrics(outcomes: Outcomes) -> Iterator[str]:
-    yield from ("accuracy", "recall", "precision", CONFUSION_MATRIX) if outcomes.classes else ("rmse", "r2")
-    if outcomes.logits is not None:
+@cache  # Every evaluation would repeat it.
+def _log_withheld(metrics: str) -> None:
+    logs.logger(__name__).info(
+        "the metrics of all sites get no intervals, because this site withholds the sums behind %s; unless it shares "
+        "no sums at all, its policy's maskedMetrics can allow them in masked totals",
+        metrics,
+    )
+
+
+def metrics_behind(has_classes: bool, *, has_scores: bool) -> Iterator[str]:
+    """Yield the metrics that the sums of a validation reveal. A policy must allow them all."""
+    yield from ("accuracy", "recall", "precision", CONFUSION_MATRIX) if has_classes else ("rmse", "r2")
+    if has_scores:
         yield from (AUC, CALIBRATION)

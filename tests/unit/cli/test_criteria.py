@@ -4,7 +4,7 @@ import pytest
 
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec import parse_federation
-from metisfl_cli.trial.criteria import withheld_metrics
+from metisfl_cli.trial.criteria import withheld_intervals, withheld_metrics
 from tests.support.in_process import federation
 
 NONE, TOTALS, ALL = PolicySpec(metrics=[]), PolicySpec(metrics=[], masked_metrics=["loss"]), PolicySpec()
@@ -46,3 +46,19 @@ def test_a_criterion_on_cells_needs_the_permission_of_every_site():
     allowing = PolicySpec(metric_details=True)
     [found] = withheld_metrics(parse_federation(document).spec, {"a": allowing, "b": ALL, "c": allowing})
     assert (found.site, found.defeats_criterion) == ("b", True)
+
+
+@pytest.mark.parametrize(
+    ("target", "lacking"),
+    [({"type": "Category", "values": ["no", "yes"]}, "recall, precision, confusion_matrix"), ({}, "rmse, r2")],
+)
+def test_a_list_of_metrics_that_costs_all_sites_their_intervals_is_named(target, lacking):
+    table = {"columns": [{"name": "x"}, {"name": "y", **target}], "target": "y"}
+    spec = parse_federation(federation(3, 9, table=table)).spec
+    usual = {"intervals": True, "masked_metrics": ["calibration"]}
+    short = usual | {"metrics": ["loss", "accuracy", "auc"]}
+    repaired = short | {"masked_metrics": ["calibration", *lacking.split(", ")]}
+    policies = {"a": PolicySpec(**usual), "b": PolicySpec(**short), "c": PolicySpec(**repaired)}
+    (found,) = withheld_intervals(spec, policies)
+    assert (found.site, found.defeats_criterion) == ("b", False)
+    assert found.message.startswith(f"its policy withholds {lacking}, so the metrics of all sites will have no")
