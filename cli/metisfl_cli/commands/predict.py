@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, redirect_stdout
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,6 +14,9 @@ from metisfl.faults import Fault
 from metisfl_cli.extras import require
 from metisfl_cli.options import accept_diverged_option, model_option
 from metisfl_cli.parameters import parameters_option
+
+if TYPE_CHECKING:
+    from metisfl_driver.prediction.python_api import WantedRows
 
 _LOADING = "loading the model and its code"
 
@@ -30,6 +33,17 @@ def _model_options[F: Callable[..., Any]](command: F) -> F:
             metavar="P",
             type=float,
             help="Predict the second of two classes from this probability on.  [default: the more probable class]",
+        ),
+        click.option(
+            "--held-out",
+            is_flag=True,
+            help="Use only the rows of DATA that a learner on this machine has held out. DATA is that learner's table.",
+        ),
+        click.option(
+            "--state-dir",
+            metavar="DIR",
+            type=click.Path(path_type=Path, file_okay=False, exists=True),
+            help="With --held-out: the state directory of `metisfl join`.  [default: those in RUN]",
         ),
         click.option("--analysis", metavar="NAME", help="Which boosted trees to use, if the run has several."),
         click.option(
@@ -76,6 +90,7 @@ def predict(run: Path, data: Path, output: Path | None, threshold: float | None,
     Examples:
       metisfl predict trained new-patients.xlsx -o predictions.csv
       metisfl predict trained new.csv -o predictions.csv -p table.decimal=,
+      metisfl predict studies/relapse /data/patients.csv --held-out -o check.csv
       metisfl predict flowers.tar photos
     """
     destination = output or sys.stdout
@@ -87,8 +102,9 @@ def predict(run: Path, data: Path, output: Path | None, threshold: float | None,
         from metisfl_driver.prediction.models import opened_request
         from metisfl_driver.prediction.python_api import predict_once
 
+        rows = _wanted_rows(options.pop("held_out"), options.pop("state_dir"))
         request = opened_request(run, **options, progress=progress_lines())
-        result = predict_once(request, data, destination, threshold, owns_process=True, progress=show)
+        result = predict_once(request, data, destination, threshold, owns_process=True, progress=show, rows=rows)
     if output is not None:
         click.echo(f"wrote {result.examples} rows to {output}")
 
@@ -129,9 +145,20 @@ def evaluate(
         from metisfl_driver.prediction.models import opened_request
         from metisfl_driver.prediction.python_api import evaluate_once
 
+        rows = _wanted_rows(options.pop("held_out"), options.pop("state_dir"))
         request = opened_request(run, **options, progress=progress_lines())
-        scores = evaluate_once(request, data, threshold, by, importance=importance, owns_process=True, progress=show)
+        scores = evaluate_once(
+            request, data, threshold, by, importance=importance, owns_process=True, progress=show, rows=rows
+        )
     click.echo(json.dumps(scores.as_json()) if as_json else str(scores))
+
+
+def _wanted_rows(held_out: bool, state_dir: Path | None) -> WantedRows:
+    from metisfl_driver.prediction.python_api import WantedRows
+
+    if state_dir and not held_out:
+        raise click.UsageError("--state-dir needs --held-out")
+    return WantedRows(held_out, state_dir)
 
 
 @contextmanager

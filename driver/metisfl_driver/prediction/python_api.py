@@ -8,15 +8,16 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, TextIO
+from typing import Any, NamedTuple, TextIO
 
 from metisfl import faults
 from metisfl.display.formatting import printable
+from metisfl.host.extras import TABLES, lacking
 from metisfl.host.garbage import rare_collections, skip_collections_at_exit
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.model_choice import WantedModel
 from metisfl.wire.model_files import find_model
-from metisfl_driver.prediction import Notify
+from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.answers import Answers
 from metisfl_driver.prediction.answers import Predictions as Predictions
 from metisfl_driver.prediction.code import code_for_program
@@ -41,6 +42,17 @@ _process = SharedProcess()
 
 _open_model_locks: dict[int, threading.RLock] = {}
 """The lock of each process, by its ID. A server's worker makes its own, after gevent may have replaced the class."""
+
+
+class WantedRows(NamedTuple):
+    """Which rows of a table get predictions."""
+
+    only_held_out: bool = False
+    state_dir: Path | None = None
+    """The state directory of the learner that has held them out, if it is not beside the model."""
+
+
+_ALL_ROWS = WantedRows()
 
 
 def predict(
@@ -164,13 +176,14 @@ def predict_once(
     *,
     owns_process: bool,
     progress: Notify = lambda text: None,
+    rows: WantedRows = _ALL_ROWS,
 ) -> Predictions:
     """Do the work of `predict`. If the project `owns_process`, as a command does, the model needs no child process."""
     if isinstance(output, str | os.PathLike):
         check_output(Path(output), data)
         output = Path(output).absolute()
     given = given_data(data)
-    with request as opened, _answers(opened, given, labelled=False, owns_process=owns_process) as answers:
+    with request as opened, _answers_for(rows, opened, given, labelled=False, owns_process=owns_process) as answers:
         return replace(answers, progress=progress).predict(given, output, threshold, original=data)
 
 
@@ -183,11 +196,27 @@ def evaluate_once(
     importance: bool = False,
     owns_process: bool,
     progress: Notify = lambda text: None,
+    rows: WantedRows = _ALL_ROWS,
 ) -> Scores:
     """Do the work of `evaluate`. See `predict_once`."""
     given = given_data(data)
-    with request as opened, _answers(opened, given, labelled=True, owns_process=owns_process) as answers:
+    with request as opened, _answers_for(rows, opened, given, labelled=True, owns_process=owns_process) as answers:
         return replace(answers, progress=progress).evaluate(given, threshold, by, importance=importance)
+
+
+@contextmanager
+def _answers_for(
+    rows: WantedRows, request: ModelRequest, data: GivenData, *, labelled: bool, owns_process: bool
+) -> Iterator[Answers]:
+    held_out = None
+    if rows.only_held_out:
+        if problem := lacking("tables", *TABLES):
+            raise PredictionError(f"reading a table {problem}")
+        from metisfl_driver.prediction.held_out import HeldOut
+
+        held_out = HeldOut.of(request.result, rows.state_dir)
+    with _answers(request, data, labelled=labelled, owns_process=owns_process) as answers:
+        yield held_out.answers_for(answers, data) if held_out else answers
 
 
 @contextmanager

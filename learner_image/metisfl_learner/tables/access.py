@@ -175,8 +175,8 @@ class TableAccess:
         if spec.time is not None and spec.person is None and share.is_fold:
             raise ValueError("fold cannot divide the rows, because table.time holds out those from a date on")
         recipe = recipe_of(spec)
-        rows = self._file_rows(source, spec, options, log, warn)
-        rows = self._pool_rare_values(rows, recipe.table, log, warn)
+        as_written = self._file_rows(source, spec, options, log, warn)
+        rows = self._pool_rare_values(as_written, recipe.table, log, warn)
 
         if self.evaluator:
             share = self.splitting.of_evaluator(share, source, evaluate_on, log)
@@ -202,7 +202,7 @@ class TableAccess:
             names = [*input_columns(spec), *filter(None, [spec.target])]
             self.hashed.add(split.rows.columns, names, split.train, split.test)
         if waits:
-            self._keep(rows, source, options)
+            self._keep(as_written, source, options)
             self._wait_for_statistics(site, share)
         # An expression could make the warning depend on one row, and it has no noise.
         unreported = {*(recipe.formulas if self.clips else ()), *self._withheld_columns(site)}
@@ -211,6 +211,7 @@ class TableAccess:
             # Of a few persons, one partition may hold out none, which does no harm if others do.
             is_part = not len(split.test) and part is not None and part.total > 1 and spec.person is not None
             others_hold_out = is_part and holds_out_any(rows, spec, share, self.split_key)
+            self._record_held_out(as_written, spec, split, log)
             self._check_split(split, spec, log, warn, others_hold_out=others_hold_out)
         elif self.evaluator and spec.time is not None and share.end and not len(split.test):
             raise ValueError(f"the evaluator has no rows from {spec.time.held_out_from} on, the date in table.time")
@@ -431,6 +432,19 @@ class TableAccess:
         self.held_out_persons = counts if self.held_out_persons is None else counts + self.held_out_persons
         needed_rows = persons.least_rows(self.held_out_persons, min_count)
         self.persons_not_counted = not self.alone and needed_rows > max(min_count, hidden_below)
+
+    def _record_held_out(self, rows: TableRows, spec: TableSpec, split: TableSplit, log: ContextLogger) -> None:
+        """Store which of a file's rows are held out, unless a local run would have to store that without a key."""
+        from metisfl_learner.tables.held_out_rows import HeldOutRecord
+
+        state_dir = self.splitting.state_dir
+        key = self.hashed.key if self.hashed else None
+        if state_dir is None or self.alone or spec.target is None or (self.hashed and key is None):
+            return
+        try:
+            HeldOutRecord.of(rows, spec, split, key).save(state_dir, self._divided)
+        except OSError as error:
+            log.warning("the held-out rows were not recorded, so `metisfl predict --held-out` will fail: %s", error)
 
     def _check_split(
         self, split: TableSplit, spec: TableSpec, log: ContextLogger, warn: Warn, *, others_hold_out: bool

@@ -50,7 +50,7 @@ class TableSplit:
         release 0.2. Raises TableError if no row has a target."""
         assert rows.digests is not None
         shared_names = _encrypted(rows.digests, key)
-        names = shared_names if table.person is not None else shared_names + _copy_numbers(shared_names) * _GOLDEN
+        names = shared_names if table.person is not None else with_copy_numbers(shared_names)
 
         # A table with few values has many identical rows. Unless they belong together, each gets its own place.
         for_training, held_out = _sides(rows, table, share, shared_names if table.copies_together else names)
@@ -130,6 +130,11 @@ def _are_in(share: Share, names: Digests) -> NDArray[np.bool_]:
 def _encrypted(digests: Digests, key: str) -> Digests:
     """Apply AES as a pseudorandom function: without the key, a row's content says nothing about its place."""
     return keyed_ids(digests, hashlib.sha256(key.encode(errors="surrogateescape")).digest())
+
+
+def with_copy_numbers(digests: Digests) -> Digests:
+    """Return a different number for each row, which follows from its digest and the identical rows before it."""
+    return digests + _copy_numbers(digests) * _GOLDEN
 
 
 def _copy_numbers(digests: Digests) -> Digests:
