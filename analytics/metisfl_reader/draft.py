@@ -136,6 +136,9 @@ class Draft(NamedTuple):
     target_texts: Callable[[NDArray[np.intp]], list[str]] = lambda row_numbers: []
     """A function that returns the target's cells in the rows with these numbers, as they are written."""
 
+    numbers: Mapping[str, int] = {}
+    """For each column, by its `comparable` name: how many of its cells have a number."""
+
 
 def draft(
     file: Path,
@@ -256,6 +259,7 @@ def draft(
             if entry and entry["type"] == ColumnType.NUMBER and column.has_amounts
         },
         partial(_texts_in, next((column.cells for column in columns if column.is_target), None), sheet.rows),
+        {comparable(column.name): column.filled_count for column in columns},
     )
 
 
@@ -335,6 +339,11 @@ def names_identifier(name: str) -> bool:
     """Return whether a heading is a usual name of an identifier, such as patient_id or patientID."""
     with_separate_id = re.sub("(?<=[a-z])(?=I[Dd]$)", " ", name)
     return _IDENTIFIER.fullmatch(comparable(with_separate_id)) is not None
+
+
+def names_only_person(name: str) -> bool:
+    """Return whether a heading names the identifier of a person, and not that of a visit or a ward."""
+    return comparable(name) == "id" or _ONLY_PERSON.match(comparable(name)) is not None
 
 
 def _are_whole(numbers: NDArray[np.float64]) -> bool:

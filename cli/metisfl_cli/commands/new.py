@@ -1,16 +1,20 @@
 """`metisfl new`."""
 
+import csv
 import os
 import shlex
 from collections.abc import Sequence
+from datetime import datetime
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 from click.core import ParameterSource
 
 from metisfl import faults
-from metisfl.host.extras import how_to_install, lacking
+from metisfl.host.extras import TABLES, how_to_install, lacking
 from metisfl.user_code.entrypoints import KERAS_BACKEND
+from metisfl_cli.extras import require
 from metisfl_cli.parameters import parameters_option
 from metisfl_cli.projects.conversations import DEFAULT_LANGUAGE_MODEL
 from metisfl_cli.projects.names import plain_name
@@ -30,6 +34,12 @@ from metisfl_cli.projects.template import (
 from metisfl_cli.projects.texts import DEFAULT_ENCODER
 from metisfl_cli.shared_persons import PERSONS_SHARED, refuse_shared_persons
 
+if TYPE_CHECKING:
+    from metisfl_cli.projects.consortium import Study
+
+_OF_DESCRIPTIONS = ("dataset", "classes", "subgroups", "held_out_from", "purpose")
+"""The options that need --descriptions."""
+
 
 @click.command(short_help="Write the files of a new federation.")
 @click.argument("folder", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
@@ -47,6 +57,14 @@ from metisfl_cli.shared_persons import PERSONS_SHARED, refuse_shared_persons
     multiple=True,
     help="A folder with a subfolder of images for each class, a CSV file or other table, or a JSON file of "
     "conversations. Can be repeated, once for each site.  [default: generated data]",
+)
+@click.option(
+    "--descriptions",
+    metavar="PATH",
+    type=click.Path(path_type=Path, exists=True),
+    multiple=True,
+    help="Write a study for external sites, from their files of `metisfl site describe`. PATH is such a file, or a "
+    "folder of them. Can be repeated.",
 )
 @click.option("--target", metavar="COLUMN", help="The column of the table to predict.")
 @click.option(
@@ -102,6 +120,30 @@ from metisfl_cli.shared_persons import PERSONS_SHARED, refuse_shared_persons
     help="Hold out rows of the whole period. If the target follows a date, you must choose this or --time.",
 )
 @click.option(
+    "--dataset", metavar="NAME", help="With --descriptions: the sites' data set.  [default: the table that all have]"
+)
+@click.option(
+    "--classes",
+    metavar="A,B",
+    help="With --descriptions: all values of the target, with the event last. --category COLUMN=A,B lists those of an "
+    "input. Put a value with a comma in double quotes.  [default: the common ones, which the descriptions list]",
+)
+@click.option(
+    "--subgroup",
+    "subgroups",
+    metavar="COLUMN",
+    multiple=True,
+    help="With --descriptions: a category, such as sex, for whose values the result's metrics are also reported. With "
+    "--exclude, it is no input. Can be repeated.",
+)
+@click.option(
+    "--held-out-from",
+    metavar="YYYY-MM-DD",
+    type=click.DateTime(["%Y-%m-%d"]),
+    help="With --descriptions and --time: the first day whose rows are held out.",
+)
+@click.option("--purpose", metavar="TEXT", help="With --descriptions: what the study is for, which the stewards read.")
+@click.option(
     "--epsilon",
     metavar="E",
     type=click.FloatRange(0.01, 1000),
@@ -144,6 +186,7 @@ def new(
     folder: Path,
     framework: str,
     data: Sequence[Path],
+    descriptions: Sequence[Path],
     target: str | None,
     task: str | None,
     categories: Sequence[str],
@@ -154,6 +197,11 @@ def new(
     no_person: bool,
     time: str | None,
     no_time: bool,
+    dataset: str | None,
+    classes: str | None,
+    subgroups: Sequence[str],
+    held_out_from: datetime | None,
+    purpose: str | None,
     epsilon: float | None,
     public: bool,
     app_folder: Path | None,
@@ -170,6 +218,9 @@ def new(
     With --data, the project trains a PyTorch model on your images, rows, texts or conversations. Three learners divide
     a single file or folder among them. If you give several, each becomes a site. The data is not copied.
 
+    With --descriptions, you need no data. The project declares the columns that all sites share, has an external group
+    for each site, and is ready for `metisfl coordinator start`.
+
     \b
     Examples:
       metisfl new my-federation
@@ -179,6 +230,7 @@ def new(
       metisfl new heart --data heart.csv --target disease -p table.missing.chol=0
       metisfl new heart --data north.csv --data south.csv --target disease
       metisfl new heart --data heart.csv --target disease --epsilon 3
+      metisfl new relapse --descriptions sites --target relapse --classes no,yes --subgroup sex
       metisfl new visits --data days.csv --target visits --time day
       metisfl new tickets --data tickets.jsonl --target team --text message --person customer
       metisfl new assistant --data north.jsonl --data south.jsonl --pretrained
@@ -195,10 +247,23 @@ def new(
     choices = Choices(
         categories, excluded, texts, person=person, no_person=no_person, time=time, no_time=no_time, accept=accept
     )
-    if (epsilon and not data) or (public and not epsilon):
-        raise click.UsageError("--epsilon needs --data, and --public needs --epsilon")
+    if (epsilon and not (data or descriptions)) or (public and not epsilon):
+        raise click.UsageError("--epsilon needs --data or --descriptions, and --public needs --epsilon")
+    if (person and no_person) or (time and no_time):
+        raise click.UsageError("--no-person excludes --person, and --no-time excludes --time")
     privacy = Privacy(f"{epsilon:g}", form=None if public else folder / FORM_FILE) if epsilon else None
-    template = _chosen_template(framework, data, target, task, parameters, pretrained, choices, privacy)
+    if descriptions:
+        require("learner", "threadpoolctl")
+        require("tables", *TABLES)
+        from metisfl_cli.projects.consortium import for_descriptions
+
+        study, choices = _study(descriptions, dataset, classes, subgroups, held_out_from, purpose, choices)
+        encoder = DEFAULT_ENCODER if pretrained == DEFAULT_NETWORK else pretrained
+        template = for_descriptions(study, target, task, parameters, choices, encoder, privacy)
+    elif misplaced := _given(*_OF_DESCRIPTIONS):
+        raise click.UsageError(f"{misplaced} needs --descriptions")
+    else:
+        template = _chosen_template(framework, data, target, task, parameters, pretrained, choices, privacy)
     contents = {file: text.encode() for file, text in template.files(federation_name(folder), accept).items()}
     contents |= template.binary_files
     if public and not accepts_shared_persons:
@@ -224,8 +289,66 @@ def new(
     except OSError as error:
         raise click.ClickException(f"cannot write to {folder}: {error.strerror or error}") from error
     click.echo(f"wrote {', '.join(contents)} to {folder}; next:")
+    if descriptions:
+        _print_installation(template, framework)
+        click.echo(f"  metisfl coordinator start {shlex.quote(str(folder))}")
+        return
     check = f"metisfl check . --accept {PERSONS_SHARED}" if accepts_shared_persons else "metisfl check ."
     _print_next_steps(template, framework, folder, check)
+
+
+def _given(*names: str) -> str | None:
+    """Return the first option on the command line whose parameter has one of these names."""
+    context = click.get_current_context()
+    for option in context.command.params:
+        if option.name in names and context.get_parameter_source(option.name) is ParameterSource.COMMANDLINE:
+            return option.opts[0]
+    return None
+
+
+def _study(
+    descriptions: Sequence[Path],
+    dataset: str | None,
+    classes: str | None,
+    subgroups: Sequence[str],
+    held_out_from: datetime | None,
+    purpose: str | None,
+    choices: Choices,
+) -> tuple[Study, Choices]:
+    """Return the options for descriptions, and the choices without the values of categories.
+
+    Raises click.UsageError if the options do not fit together.
+    """
+    from metisfl_cli.projects.consortium import Study
+    from metisfl_cli.projects.described_table import Facts
+
+    options = click.get_current_context().params
+    if other := _given("data", "public") or (options["framework"] != "torch" and "--framework"):
+        raise click.UsageError(f"--descriptions cannot be combined with {other}")
+    if options["epsilon"] and (other := _given("classes", "subgroups", "time")):
+        raise click.UsageError(f"--epsilon cannot be combined with {other}; its form asks for the columns' values")
+    if bool(choices.time) != bool(held_out_from):
+        raise click.UsageError("descriptions have no dates, so --time and --held-out-from need each other")
+    if classes is not None and options["task"] == "regression":
+        raise click.UsageError("--classes cannot be combined with --task regression")
+
+    categories = [text.partition("=") for text in choices.categories]
+    facts = Facts(
+        classes=() if classes is None else _values("--classes", classes),
+        values={name: _values("--category", values) for name, has_values, values in categories if has_values},
+        subgroups=subgroups,
+        held_out_from=held_out_from.date().isoformat() if held_out_from else None,
+    )
+    names = [name for name, _, _ in categories]
+    return Study(descriptions, dataset, purpose, facts), choices._replace(categories=names)
+
+
+def _values(option: str, text: str) -> list[str]:
+    """Return the values in a text with commas. Raises click.UsageError."""
+    values = [value.strip() for row in csv.reader(text.splitlines(), skipinitialspace=True) for value in row]
+    if len(values) < 2 or not all(values) or len(set(values)) < len(values):
+        raise click.UsageError(f"{option}: list two or more different values with commas, as in no,yes")
+    return values
 
 
 def _move_app(
@@ -244,13 +367,17 @@ def _move_app(
     _print_next_steps(Template("flower", "flower", ("flwr",), later_commands=()), "flower", folder)
 
 
-def _print_next_steps(template: Template, framework: str, folder: Path, check: str = "") -> None:
+def _print_installation(template: Template, framework: str) -> None:
     if lacking(template.extra, *template.modules):
         click.echo(f"  {how_to_install(template.extra)}")
     if template.is_private and lacking("privacy", "opacus"):
         click.echo(f"  {how_to_install('privacy')}")
     if framework == "keras" and lacking("keras", os.environ.get("KERAS_BACKEND") or "tensorflow"):
         click.echo(f"  {KERAS_BACKEND}")
+
+
+def _print_next_steps(template: Template, framework: str, folder: Path, check: str = "") -> None:
+    _print_installation(template, framework)
     if not folder.samefile("."):
         click.echo(f"  cd {shlex.quote(str(folder))}")
     if template.is_private:
@@ -287,8 +414,6 @@ def _chosen_template(
         raise click.UsageError("--pretrained needs a folder of images in --data, or a table with texts")
     if (choices.person or choices.no_person) and not data:
         raise click.UsageError("--person needs a table or a folder of images in --data, and so does --no-person")
-    if (choices.person and choices.no_person) or (choices.time and choices.no_time):
-        raise click.UsageError("--no-person excludes --person, and --no-time excludes --time")
     # With a target, records that have the key `prompt` are the rows of a table.
     are_conversations = not target and _has_conversations(tables)
     if tables and not are_conversations:

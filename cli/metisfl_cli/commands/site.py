@@ -193,7 +193,8 @@ def _parse_dataset_option(option: str) -> tuple[str, str]:
 def describe(folder: SiteFolder) -> None:
     """Write NAME.description.yaml, with the data sets, their columns, rounded sizes and policies, and the packages.
 
-    It has no rare values, bounds or paths. Read it, and send it to the coordinator for `metisfl check --sites`.
+    It has no rare values, bounds or paths. Read it, and send it to the coordinator, who writes and checks studies
+    with it.
     """
     from metisfl.host.files import write_text
     from metisfl.spec.reading.documents import yaml_text

@@ -19,7 +19,7 @@ _MOST_BY_CHANCE = 0.1
 """The share of the rows that may agree with another one by chance."""
 
 _VALUES_OF_NUMBER = 10
-"""A form does not say how many values a number has, so few are assumed."""
+"""A declaration does not say how many values a number has, so few are assumed."""
 
 _UNEVENNESS = 10
 """Rows agree about this much more often than if all combinations of values were equally common."""
@@ -40,7 +40,7 @@ def with_rule_from_rows(table: Json, files: Sequence[TableRows]) -> Json:
 def with_rule_from_declaration(table: Json, rows: int) -> Json:
     """Return the table with `copiesTogether` if its columns allow many more combinations than there are `rows`."""
     combinations = math.prod(_count_values(column, rows) for column in table["columns"])
-    if "person" in table or combinations < _UNEVENNESS * rows / _MOST_BY_CHANCE:
+    if "person" in table or "time" in table or combinations < _UNEVENNESS * rows / _MOST_BY_CHANCE:
         return table
     return table | {"copiesTogether": True}
 
@@ -50,6 +50,8 @@ def _count_values(column: Json, rows: int) -> int:
         return rows**2
     if column["type"] == "Category":
         return len(column["values"])
+    if "max" not in column:
+        return _VALUES_OF_NUMBER
     return max(2, min(int(float(column["max"]) - float(column["min"])) + 1, _VALUES_OF_NUMBER))
 
 

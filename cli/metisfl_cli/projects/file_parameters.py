@@ -10,7 +10,7 @@ from metisfl_reader.options import PREFIX
 
 
 def separate_file_parameters(
-    parameters: Mapping[str, str], files: Collection[Path]
+    parameters: Mapping[str, str], files: Collection[Path], noun: str = "files"
 ) -> tuple[dict[str, str], dict[Path, dict[str, str]]]:
     """Return the parameters for all files, and each file's own. Raises click.UsageError for an unknown file."""
     shared = {}
@@ -22,7 +22,7 @@ def separate_file_parameters(
             continue
         matches = [file for file in files if file == Path(name).resolve() or file.name == name]
         if len(matches) != 1:
-            raise click.UsageError(f"-p {key}: '{name}' must name one of the files {listed(map(str, files))}")
+            raise click.UsageError(f"-p {key}: '{name}' must name one of the {noun} {listed(map(str, files))}")
         own[matches[0]][PREFIX + option] = value
     return shared, own
 

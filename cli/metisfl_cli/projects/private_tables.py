@@ -48,13 +48,28 @@ def declare_for_sites(
     to: Path,
 ) -> SiteTables:
     """Declare the columns from the form `to`, without using any value of the files. Raises click.ClickException."""
-    if target is None or choices.time:
-        raise click.UsageError("--epsilon needs --target, and --time needs --public to take its date from the rows")
     try:
         found = [
             headings_and_rows(file, FileOptions().overridden_by(choices.parameters_of(file, parameters)))
             for file in files
         ]
+    except TableError as error:
+        raise click.ClickException(str(error)) from error
+    return declare_in_form(found, target, target_type, learners, choices, to)
+
+
+def declare_in_form(
+    found: Sequence[tuple[Sequence[str], int]],
+    target: str | None,
+    target_type: str | None,
+    learners: int,
+    choices: Choices,
+    to: Path,
+) -> SiteTables:
+    """Do the work of `declare_for_sites`. `found` has the headings and the number of rows of each site."""
+    if target is None or choices.time:
+        raise click.UsageError("--epsilon needs --target, and --time needs --public to take its date from the rows")
+    try:
         names = list({comparable(name): name for headings, _ in found for name in headings}.values())
         target = spelled_as_in(names, target)
         texts = [spelled_as_in(names, name) for name in choices.texts]

@@ -51,10 +51,10 @@ _RESULT = re.compile(rf"({LIMIT_SIGN})?-?[0-9]+([.,][0-9]+)?")
 _LEADING_ZERO = re.compile(r"0[0-9]")
 _ONE_VALUE = "has only one value"
 _FIRST_ROWS = 1000
-_MOST_MAPPINGS = 48
+MOST_MAPPINGS = 48
 """A learner group can have 64 parameters."""
 
-_CONTRIBUTORS = 3
+CONTRIBUTORS = 3
 """The default number of sites that a masked sum needs."""
 
 _OFTEN_MISSING = 0.02
@@ -101,7 +101,7 @@ def draft_for_sites(
     This prints notes on what the user should check. `target_type` is None if the target's values decide it.
     `learners` is the preferred number of learners for each file.
     """
-    types = _chosen_types(target, target_type, choices)
+    types = chosen_types(target, target_type, choices)
     drafts, notes = _draft_each_file(files, target, types, parameters, choices)
     for file, drafted in drafts.items():
         if choices.time and not names_year(choices.time) and comparable(choices.time) not in drafted.dates:
@@ -221,7 +221,7 @@ def _round_bounds(lowest: float, highest: float) -> Json:
     return {name: f"{value:.{max(0, digits)}f}" for name, value in bounds.items()}
 
 
-def _chosen_types(target: str | None, target_type: ColumnType | None, choices: Choices) -> dict[str, ColumnType]:
+def chosen_types(target: str | None, target_type: ColumnType | None, choices: Choices) -> dict[str, ColumnType]:
     """Return the types that the options decide. Raises click.UsageError if these give a column two roles."""
     named = [comparable(name) for name in (target, choices.person, choices.time) if name]
     if len(set(named)) < len(named):
@@ -278,7 +278,7 @@ def _with_sparse_numbers_optional(table: Json, files: Sequence[TableRows], divis
     def is_sparse(name: str) -> bool:
         counts = [(int((~is_missing(rows.columns[name])).sum()), len(rows.numbers)) for rows in files]
         sites_with_enough = sum(values >= enough for values, _ in counts)
-        return sites_with_enough < min(_CONTRIBUTORS, len(files)) and any(2 * values < rows for values, rows in counts)
+        return sites_with_enough < min(CONTRIBUTORS, len(files)) and any(2 * values < rows for values, rows in counts)
 
     numbers = [column for column in table["columns"] if column["type"] == "Number"]
     sparse = {column["name"] for column in numbers if is_sparse(column["name"])} - {
@@ -444,7 +444,7 @@ def _with_one_spelling(
     mapped: list[str] = []
     for key in dict.fromkeys([comparable(target), *(key for own in columns.values() for key in own)]):
         respelled, mappings = with_one_pair({file: own[key] for file, own in columns.items() if key in own})
-        if not mappings or any(own.of(key).values for own in options) or len(mapped) == _MOST_MAPPINGS:
+        if not mappings or any(own.of(key).values for own in options) or len(mapped) == MOST_MAPPINGS:
             continue
         for file, column in respelled.items():
             columns[file][key] = column
@@ -505,7 +505,7 @@ def _merge_drafts(drafts: Mapping[Path, Draft], notes: Notes, accept: Collection
         elif Fault.TARGET_VALUES_DIFFER not in accept:
             refuse_other_spellings(name, spellings)
             _note_spellings(name, spellings, len(site_columns), notes)
-        columns.append(_merged_column(site_columns) | ({"optional": True} if lacking else {}))
+        columns.append(merged_column(site_columns) | ({"optional": True} if lacking else {}))
 
     merged: Json = {"columns": columns}
     for drafted in tables:
@@ -524,7 +524,7 @@ def _note_spellings(name: str, groups: Sequence[Sequence[str]], files: int, note
         notes.add(Note(f"{describe_spellings(groups)}. {advice}", name))
 
 
-def _merged_column(of_sites: Sequence[Json]) -> Json:
+def merged_column(of_sites: Sequence[Json]) -> Json:
     """Return the first site's column with the values of all sites."""
     first, *others = of_sites
     if any("detectionLimits" in column for column in others):

@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from pathlib import Path
 from typing import Any
 
 from metisfl.spec.table import comparable
@@ -15,7 +14,7 @@ _DIGITS = re.compile(r"[0-9]+")
 _FEW_VALUES = 8
 
 
-def with_one_pair(columns: Mapping[Path, Json]) -> tuple[dict[Path, Json], dict[Path, str]]:
+def with_one_pair[File](columns: Mapping[File, Json]) -> tuple[dict[File, Json], dict[File, str]]:
     """Return each file's entry of a column with one spelling of yes and no, and the `table.values` that files need."""
     pairs = {file: pair for file, column in columns.items() if (pair := _pair_in(column.get("values", ())))}
     if len(set(pairs.values())) < 2 or any("values" not in column for column in columns.values()):
@@ -29,6 +28,14 @@ def with_one_pair(columns: Mapping[Path, Json]) -> tuple[dict[Path, Json], dict[
         if pair != declared:
             mappings[file] = respelling(pair, declared)
     return respelled, mappings
+
+
+def respelling_as(words: Sequence[str], declared: Sequence[str]) -> str | None:
+    """Return the `table.values` that map `words` to the `declared` yes and no; None unless both have such words."""
+    own_pair, declared_pair = _pair_in(words), _pair_in(declared)
+    if own_pair is None or declared_pair is None or yes_and_no(words) != list(words) or len(yes_and_no(declared)) < 2:
+        return None
+    return respelling(own_pair, declared_pair)
 
 
 def yes_and_no(values: Sequence[str]) -> list[str]:

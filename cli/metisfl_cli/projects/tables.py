@@ -144,6 +144,8 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
     lines += [
         f"    {key}: {quoted(drafted[key])}" for key in ("target", "person", "minCount", "statistics") if key in drafted
     ]
+    if "subgroups" in drafted:
+        lines.append(f"    subgroups: {quoted(drafted['subgroups'])}  # The result's metrics are also shown for these.")
     if "copiesTogether" in drafted:
         lines.append("    copiesTogether: true  # Rows that agree in these columns are held out together.")
     if "missingIndicators" in drafted:

@@ -29,8 +29,7 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux conf
 
 
 def merged(whole, part):
-    """An empty mapping replaces the earlier one."""
-    if not (isinstance(whole, dict) and isinstance(part, dict) and part):
+    if not (isinstance(whole, dict) and isinstance(part, dict)):
         return part
     return whole | {key: merged(whole.get(key), value) for key, value in part.items()}
 
@@ -58,7 +57,6 @@ class Reader:
         self.coordinator, self.address = root / "coordinator", free_address()
         for folder in ("coordinator", *HOSPITALS):
             (root / folder).mkdir()
-        shutil.copy(DATA.with_name("sample.csv"), self.coordinator)
 
     def read(self, page):
         for language, block in re.findall(r"^```(\w+)\n(.*?)^```", page, re.DOTALL | re.MULTILINE):
@@ -68,8 +66,6 @@ class Reader:
         document = yaml.safe_load(text)
         if "kind" in document:
             (self.coordinator / f"{document['metadata']['name']}.yaml").write_text(text)
-        elif "spec" in document:
-            edit(self.coordinator / "weights" / "federation.yaml", document)
         else:
             for name in HOSPITALS:
                 edit(self.root / name / "site.yaml", {"spec": {"datasets": {"births": {"policy": document}}}})
@@ -189,8 +185,13 @@ def test_the_tutorial_gives_each_hospital_a_model_with_the_default_protections(t
         assert "prevent preterm birth" in report
 
     printed = (tmp_path / f"{HOSPITALS[0]}.log").read_text()
-    assert printed.count("the study's code is confined") == 2
+    assert printed.count("the study's code is confined") == 3
     predictions = pd.read_csv(tmp_path / HOSPITALS[0] / "predictions.csv").dropna(subset="birthweight")
     rmse = ((predictions["prediction"] - predictions["birthweight"]) ** 2).mean() ** 0.5
     assert float(re.search(r"rmse +(\d+) \(\d+ to \d+\)", printed)[1]) == pytest.approx(rmse, abs=5)
     assert rmse < predictions["birthweight"].std(), "the model beats the hospital's own mean"
+
+    held_out = pd.read_csv(tmp_path / HOSPITALS[0] / "held-out.csv")
+    assert f"on {len(held_out)} held-out examples" in printed
+    rmse = ((held_out["prediction"] - held_out["birthweight"]) ** 2).mean() ** 0.5
+    assert float(re.search(r"rmse (\S+) together,", printed)[1]) == pytest.approx(rmse, abs=1)

@@ -46,8 +46,8 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
 
     # Read the headings, and guess the type of each column.
     # Dates have the type Other, because coordinators of 0.11.0 know no type for them.
-    guessed = draft(file, None, options, _ignore).table["columns"]
-    drafted = {comparable(column["name"]): column for column in guessed if column["type"] != "Date"}
+    guessed = draft(file, None, options, _ignore)
+    drafted = {comparable(column["name"]): column for column in guessed.table["columns"] if column["type"] != "Date"}
     sheet = examples_of(file, ReaderArguments([], options, _ignore, _ignore, logged(_ignore)), [])
     renamed = {comparable(column.heading): column.name for column in options.columns.values() if column.heading}
     names = [
@@ -66,6 +66,14 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
 
     # Which values are frequent is an exact statistic, and some policies allow none.
     if policy.send_statistics and policy.differential_privacy is None:
+        least_count = max(LEAST_COUNT, rules.min_count or 0)
+        # An empty list of values marks a numeric column with too few for statistics, which lack the held-out rows.
+        # It is no field of its own, because coordinators of 0.11.0 refuse unknown fields.
+        enough = min(2 * least_count, len(sheet.rows) / 2)
+        for name, column in columns.items():
+            if column["type"] == "Number" and guessed.numbers[comparable(name)] < enough:
+                column["values"] = []
+
         categories = [
             ColumnSpec.model_validate(drafted[comparable(name)] | {"name": name})
             for name in shown_names
@@ -73,14 +81,13 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
         ]
         if categories:
             identify = partial(_persons, person=rules.person)
-            least_count = max(LEAST_COUNT, rules.min_count or 0)
             rows = read_rows(file, categories, options, _ignore, identify=identify, others=names)
             assert rows.digests is not None
-            for column in categories:
-                codes = rows.columns[column.name]
-                columns[column.name]["values"] = [
+            for category in categories:
+                codes = rows.columns[category.name]
+                columns[category.name]["values"] = [
                     value
-                    for code, value in enumerate(column.values or ())
+                    for code, value in enumerate(category.values or ())
                     if _are_many(rows.digests, np.flatnonzero(codes == code), least_count)
                 ]
     return {"rows": size_of(len(sheet.rows)), "columns": list(columns.values())}
