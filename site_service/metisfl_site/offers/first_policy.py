@@ -27,7 +27,8 @@ receivedValues: []  # Names of the values that a study's own rule may give to it
 sentValues: []  # Names of the values that the code may send back, without masks or noise.
 
 # ---- Metrics. The coordinator reads this site's loss, accuracy and AUC.
-# metrics: [loss, accuracy, auc]  # Send only these, also to masked totals. [] withholds all.
+# metrics: [loss, accuracy, auc, recall, precision, confusion_matrix, rmse, r2]  # Send only these. [] withholds all.
+# ---- The intervals of all sites need that list. Add what you remove from it to maskedMetrics, to keep them.
 maskedMetrics: [calibration, c_index]  # Further metrics, which leave only in masked totals over several sites.
 # metricDetails: true  # Also send histograms of scores, and the cells behind precision and recall, without masks.
 intervals: true  # This site's own 95 % intervals and rounded events, and masked sums for those of all sites.
