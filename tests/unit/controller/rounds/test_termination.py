@@ -184,9 +184,7 @@ def test_a_plateau_completes_the_run(script: Scripts) -> None:
     f = script(learners=1, max_rounds=99, plateau=Plateau("accuracy", 2, Goal.MAXIMISE, 0.01))
     f.started("a-0")
     assert course(f, 0.5, 0.75, 0.755, 0.74)[-1] == "Complete: Plateau at 3"
-    assert f.end.message == (
-        "accuracy has not improved by more than 0.01 in 2 evaluated versions: 0.75 at version 1, 0.74 at version 3"
-    )
+    assert f.end.message == ("accuracy has not improved by more than 0.01 for 2 evaluated versions")
 
 
 def test_only_evaluated_versions_count_for_patience(script: Scripts) -> None:

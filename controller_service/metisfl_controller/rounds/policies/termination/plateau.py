@@ -11,7 +11,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.local_baseline import Criterion
 from metisfl.metrics.bounds import Reading
 from metisfl.spec.termination import Goal, MetricSource
-from metisfl.text import number
+from metisfl.text import plural
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
 from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
 from metisfl_controller.rounds.values.votes import Lead
@@ -73,7 +73,7 @@ class PlateauWatch:
             return None
 
         self._versions_since_best += 1
-        best_version, best = self._best
+        best_version, _ = self._best
         rounds_since_best = self._work(version) - self._work(best_version)
         if (
             min(self._versions_since_best, rounds_since_best) < self._plateau.rounds
@@ -81,12 +81,13 @@ class PlateauWatch:
         ):
             return None
 
+        # The message names no version. The run's best one differs from `best_version` if it is before `first_version`,
+        # is better by less than `min_delta`, or is chosen by another metric.
         margin_in_words = f" by more than {self._plateau.min_delta:g}" if self._plateau.min_delta else ""
         return Conclusion(
             RunReason.PLATEAU,
-            f"{metric_name(self.metric, self.source)} has not improved{margin_in_words} in "
-            f"{self._versions_since_best} evaluated versions: "
-            f"{_in_words(best)} at version {best_version}, {_in_words(reading)} at version {version}",
+            f"{metric_name(self.metric, self.source)} has not improved{margin_in_words} for "
+            f"{plural(self._versions_since_best, 'evaluated version')}",
         )
 
     def _improves(self, reading: Reading, best: Reading) -> bool:
@@ -96,7 +97,3 @@ class PlateauWatch:
             return True
         largest = reading.upper - best.lower if maximise else best.upper - reading.lower
         return largest > least and reading.cost(maximise=maximise) < best.cost(maximise=maximise)
-
-
-def _in_words(reading: Reading) -> str:
-    return " to ".join(number(bound, 6) for bound in sorted({reading.lower, reading.upper}))
