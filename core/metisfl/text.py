@@ -1,7 +1,7 @@
 """Counts, numbers, lists and names in messages."""
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 
 def plural(count: int, noun: str) -> str:
@@ -40,8 +40,15 @@ def with_reason(reason: str | None, message: str | None) -> str:
     return ": ".join(filter(None, [reason, message and message.removeprefix(f"{reason}: ")]))
 
 
-def site_names(learners: Collection[str]) -> dict[str, str]:
-    """Return the name that results show for each learner: `north` for `north-0`, if its group has no other one."""
+def site_names(learners: Collection[str], labels: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return the name that results show for each learner: `north` for `north-0`, if its group has no other one.
+
+    A group's entry in `labels` stands in place of its name.
+    """
     groups = {learner: learner.rpartition("-")[0] for learner in learners}
     sizes = Counter(groups.values())
-    return {learner: learner.removesuffix("-0") if sizes[group] == 1 else learner for learner, group in groups.items()}
+    names = {}
+    for learner, group in groups.items():
+        name = learner.removesuffix("-0") if sizes[group] == 1 else learner
+        names[learner] = (labels or {}).get(group, group) + name.removeprefix(group)
+    return names

@@ -145,6 +145,7 @@ def test_a_failed_run_says_why_and_where_its_report_is(watched: Watched) -> None
     ]
     assert "site-0" not in page.text("#losses")
     report = report_data(output / "report.html")
+    assert (report.run.has_failed, report.run.log) == (True, "logs/site-1.log")
     assert watched.rounds() == len(report.rounds) == report.federation.committed_rounds
 
 

@@ -234,7 +234,7 @@ def test_the_first_thing_to_see_is_how_good_the_model_is(browser: Browser, show:
     [
         (FederationState.COMPLETE, "complete"),
         (FederationState.FAILED, "failed"),
-        (FederationState.TRAINING, "unfinished"),
+        (FederationState.TRAINING, "failed"),
     ],
 )
 def test_the_verdict_is_one_word(browser: Browser, show: Shown, state: FederationState, word: str) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
 from metisfl.disclosure.counts import rounded_count
-from metisfl.display.intervals import supported_fields
+from metisfl.display.intervals import needed_for_intervals, supported_fields
 from metisfl.metrics.intervals import OF_COUNTS
 from metisfl_reports.validation.building import without_revealing
 
@@ -13,9 +13,11 @@ def published_validation(document: ValidationDocument) -> ValidationDocument:
     """Return the validation with the digits that its intervals support, and without what reveals a small count."""
     document = without_revealing(document)
     notes = list(document.notes)
+    with_intervals = {row.label for row in document.sites if row.metrics}
     if document.sites:
         notes.append("a site's examples and events are rounded to multiples of 5")
-    with_intervals = {row.label for row in document.sites if row.metrics}
+    if document.sites and not with_intervals:
+        notes.append(f"there are no results of single sites: {needed_for_intervals(document)}")
     fields = {
         "overall": document.overall and _rounded(document.overall),
         "sites": list(map(published_site, document.sites)),

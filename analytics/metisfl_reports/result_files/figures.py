@@ -2,6 +2,7 @@
 
 import math
 import textwrap
+import unicodedata
 from collections.abc import Callable, Sequence
 from xml.etree import ElementTree
 
@@ -73,14 +74,14 @@ def svg_of(plot: ForestPlot | CalibrationPlot | DecisionCurve) -> str:
     drawing = _Drawing(440)
     if isinstance(plot, CalibrationPlot):
         _calibration(drawing, plot)
-    else:
-        _decision(drawing, plot)
-    return drawing.finished(plot.caption, 426)
+        return drawing.finished(plot.caption, 426)
+    _decision(drawing, plot)
+    return drawing.finished(plot.caption, 450)
 
 
 def _forest(plot: ForestPlot) -> str:
     title = f"{plot.effect} (95 % CI)"
-    left = 110 + _CHARACTER_WIDTH * max(len(row.label) for row in plot.rows)
+    left = 110 + _CHARACTER_WIDTH * max(_letters(row.label) for row in plot.rows)
     right = left + 280
     width = right + 30 + _CHARACTER_WIDTH * max(len(title), *(len(row.text) for row in plot.rows))
     bottom = 36 + _LINE_HEIGHT * len(plot.rows)
@@ -107,6 +108,11 @@ def _forest(plot: ForestPlot) -> str:
         if row.mark == "Square":
             drawing.square(middle, y)
     return drawing.finished(plot.caption, bottom + 66)
+
+
+def _letters(text: str) -> int:
+    """Return the width of a text in letters. A character of East Asian scripts is as wide as two."""
+    return len(text) + sum(unicodedata.east_asian_width(character) in "WF" for character in text)
 
 
 def _calibration(drawing: _Drawing, plot: CalibrationPlot) -> None:
@@ -137,5 +143,6 @@ def _decision(drawing: _Drawing, plot: DecisionCurve) -> None:
         drawing.square(x(each.threshold), y(each.model))
     legend = (("Model", _BLUE, "none"), ("Treat all", "#000", "6 3"), ("Treat none", "#777", "none"))
     for index, (name, colour, dashes) in enumerate(legend):
-        drawing.line((310, 24 + 18 * index), (340, 24 + 18 * index), colour=colour, dashes=dashes)
-        drawing.text(name, 346, 28 + 18 * index)
+        left = 76 + 115 * index
+        drawing.line((left, 418), (left + 30, 418), colour=colour, dashes=dashes)
+        drawing.text(name, left + 36, 422)

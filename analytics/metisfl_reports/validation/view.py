@@ -4,10 +4,10 @@ from collections.abc import Iterator, Sequence
 
 from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
 from metisfl.api.views import Block, CalibrationPlot, DecisionCurve, ForestPlot, ForestRow, Note, ResultView, TextTable
-from metisfl.display.intervals import interval_text, metric_title, verdict
+from metisfl.display.intervals import interval_text, metric_title, needed_for_intervals, verdict
 from metisfl.metrics.bounds import metric_of
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
-from metisfl.text import plural, site_names
+from metisfl.text import listed, site_names
 from metisfl_analyses.presenting import table, with_counts
 
 _ORDER = ("auc", SLOPE, OBSERVED_EXPECTED, "accuracy", "recall", "specificity", "precision", "f1", "rmse", "mae", "r2")
@@ -33,7 +33,7 @@ def view_of(document: ValidationDocument) -> ResultView:
 
 def with_site_labels(document: ValidationDocument) -> ValidationDocument:
     """Label the rows of the learners as a paper names their sites."""
-    names = site_names({row.label for row in (*document.sites, *document.gains)})
+    names = site_names({row.label for row in (*document.sites, *document.gains)}, document.group_labels)
     sites, gains = (
         [row.model_copy(update={"label": names[row.label]}) for row in rows]
         for rows in (document.sites, document.gains)
@@ -65,10 +65,9 @@ def _blocks(document: ValidationDocument) -> Iterator[Block]:
         numbers = table(["threshold", "model", "treat all"], points)[0]
         yield DecisionCurve(part="decision", points=document.net_benefits, caption=caption, table=numbers)
 
-    yield from row_blocks("site", document.sites, overall)
-    if withheld := sum(not row.metrics for row in document.sites):
-        needed = f"its policy's permission, and {document.min_count} persons, for a classifier in each class"
-        yield Note(text=f"no intervals at {plural(withheld, 'site')}: a site needs {needed}")
+    withheld = [row.label for row in document.sites if not row.metrics]
+    why = f"no intervals at {listed(withheld)}: {needed_for_intervals(document)}" if withheld else ""
+    yield from row_blocks("site", document.sites, overall, why)
     yield from row_blocks("subgroup", document.subgroups, overall)
     if document.gains:
         names = metric_names(document.gains)
@@ -94,10 +93,16 @@ def _calibration_plots(document: ValidationDocument) -> Iterator[CalibrationPlot
         )
 
 
-def row_blocks(kind: str, rows: Sequence[ValidationRow], overall: ValidationRow | None) -> Iterator[Block]:
-    """Yield a table of the sites or the subgroups, and a forest plot of their leading metric."""
+def row_blocks(
+    kind: str, rows: Sequence[ValidationRow], overall: ValidationRow | None, note: str = ""
+) -> Iterator[Block]:
+    """Yield a table of the sites or the subgroups with its `note`, and a forest plot of their leading metric."""
     if names := [name for name in metric_names(rows) if name in _ORDER]:
         yield from estimates_table(kind, rows, names)
+        if kind == "site" and any(row.events for row in rows):
+            yield Note(text="≈ marks a count that is rounded to a multiple of 5")
+        if note:
+            yield Note(text=note)
         caption = f"The metric of each {kind}, with its 95 % interval."
         yield forest_plot(names[0], rows, [overall] if overall else [], f"{kind}s", caption)
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 _MAX_GROUP_NAME = 20
+_MAX_LABEL = 100
 
 
 def plain_name(text: str, max_length: int) -> str:
@@ -19,10 +20,23 @@ def plain_name(text: str, max_length: int) -> str:
 
 def site_names(paths: Sequence[Path]) -> list[str]:
     """Return a different name for each site: that of its file, or else that of its folder, or else a number."""
-    file_names = [path.stem for path in paths]
-    folder_names = [path.parent.name for path in paths]
-    for texts in (file_names, folder_names):
+    for texts in _distinct_texts(paths):
         names = [plain_name(text, _MAX_GROUP_NAME) for text in texts]
         if all(names) and len(set(names)) == len(names):
             return names
     return [f"site{number}" for number in range(1, len(paths) + 1)]
+
+
+def site_labels(paths: Sequence[Path]) -> list[str]:
+    """Return the names of the sites' files or else folders if a group's name cannot spell them, and else nothing."""
+    texts = next(iter(_distinct_texts(paths)), [])
+    if "".join(texts).isascii():
+        return []
+    # macOS writes an accent as a character of its own, and a file's name need not be valid Unicode.
+    return [unicodedata.normalize("NFC", text.encode(errors="replace").decode())[:_MAX_LABEL] for text in texts]
+
+
+def _distinct_texts(paths: Sequence[Path]) -> list[list[str]]:
+    """Return the names of the files, and those of their folders, as far as they tell the sites apart."""
+    candidates = ([path.stem for path in paths], [path.parent.name for path in paths])
+    return [texts for texts in candidates if all(texts) and len(set(texts)) == len(texts)]

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ from metisfl_cli.projects.images import (
     pattern_of_persons,
     split_parameters,
 )
-from metisfl_cli.projects.names import site_names
+from metisfl_cli.projects.names import site_labels, site_names
 from metisfl_cli.projects.pretrained import WEIGHTS_FILE, fetch_network
 from metisfl_cli.projects.private import NEEDS_PRETRAINED, Privacy, declared_classes, private_replacements
 from metisfl_cli.projects.tables import Choices, quoted, table_yaml
@@ -121,7 +122,7 @@ def for_images(
     class_lines = "".join(f"    {quoted(name)},\n" for name in classes)
     replacements = {
         "CLASSES = []": f"CLASSES = [\n{class_lines}]",
-        **_group_replacements(site_names(folders), class_folders, parameters, {}),
+        **_group_replacements(folders, class_folders, parameters, {}),
     }
     binary_files = {}
     if pretrained:
@@ -158,7 +159,7 @@ def for_conversations(files: Sequence[Path], source: str, person: str | None, *,
     common = first if all(persons.get(file) == first for file in files) else None
     own = {file: {"person": key} for file, key in persons.items() if key != common}
     replacements = with_language_model(files, source, persons, common, learners)
-    groups = _group_replacements(site_names(files), files, {}, own)[_GROUPS]
+    groups = _group_replacements(files, files, {}, own)[_GROUPS]
     if len(files) == 1:
         groups += f"\n      parameters: {quoted({'data': str(files[0])})}"
     commands = ("metisfl predict trained PROMPTS.txt", "metisfl evaluate trained CONVERSATIONS.jsonl", _EXPORT_RESULT)
@@ -229,7 +230,7 @@ def for_table(
     with_data = {
         "held_out=0.2": f"held_out={division.held_out}",
         "NEVER_NEGATIVE = False": f"NEVER_NEGATIVE = {is_never_negative}",
-        **_group_replacements(site_names(files), files, parameters, own_parameters, division.learners, evaluators),
+        **_group_replacements(files, files, parameters, own_parameters, division.learners, evaluators),
     }
     if privacy:
         drafted = {**drafted, "statistics": "Private"}
@@ -327,7 +328,7 @@ def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
 
 
 def _group_replacements(
-    names: Sequence[str],
+    named_after: Sequence[Path],
     paths: Sequence[Path],
     parameters: Mapping[str, str],
     own_parameters: Mapping[Path, Mapping[str, str]],
@@ -339,6 +340,8 @@ def _group_replacements(
     `parameters` are those of all learners, and `own_parameters` those that belong to one path. The sites of
     `evaluators` do not train.
     """
+    from metisfl.spec.federation import SITE_LABEL
+
     if len(paths) == 1:
         common_parameters = {"data": str(paths[0]), **parameters, **own_parameters.get(paths[0], {})}
         group_lines = [
@@ -349,8 +352,10 @@ def _group_replacements(
     else:
         common_parameters = dict(parameters)
         group_lines = ["    # Each site trains on all of its own data."]
-        for name, path in zip(names, paths, strict=True):
+        for name, label, path in zip_longest(site_names(named_after), site_labels(named_after), paths):
             group_parameters = {"data": str(path), **own_parameters.get(path, {})}
+            if label:
+                group_parameters[SITE_LABEL] = label
             group_lines += [f"    - name: {quoted(name)}", f"      parameters: {quoted(group_parameters)}"]
             if path in evaluators:
                 group_lines.append("      role: Evaluator")

@@ -78,6 +78,7 @@ class _Validation:
             has_persons=offer.has_persons,
             min_count=max(table.min_count if table else MIN_COUNT, offer.min_count),
             classes=list(classes),
+            group_labels=self.spec.group_labels or None,
             sites=site_rows(parts.sites, parts.site_count),
         )
         values = subgroup_values(table)

@@ -83,6 +83,8 @@ class RunDocument(_Document):
     """How a run on this machine ended, in its report."""
 
     ending: str = Field(description="Why the run ended, in words")
+    has_failed: bool = Field(default=False, description="Whether the run has failed, even if it can be continued")
+    log: str | None = Field(default=None, description="The log of the process that has failed, in the run's folder")
     restarts: dict[str, int] = Field(description="How often each process was started again")
     seconds: float
     created_at: datetime

@@ -212,6 +212,9 @@ class ValidationDocument(_Document):
     persons: int | None = None
     min_count: int
     classes: list[str] = []
+    group_labels: dict[str, str] | None = Field(
+        default=None, exclude_if=_is_unset, description="What results call the sites of learner groups, by their names"
+    )
     overall: ValidationRow | None = None
     revealing: list[str] = Field(default=[], description="The overall metrics from which a small count follows")
     sites: list[ValidationRow] = []
@@ -567,6 +570,9 @@ class FederationDocument(_Document):
     best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
     has_personal_tensors: bool = Field(
         default=False, description="Whether learners have reported personal tensors, which the global model lacks"
+    )
+    group_labels: dict[str, str] | None = Field(
+        default=None, exclude_if=_is_unset, description="What results call the sites of learner groups, by their names"
     )
     compared_names: list[ComparedNames] | None = Field(
         default=None, description="The input names that are compared; null until there is a model"

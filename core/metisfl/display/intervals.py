@@ -2,8 +2,12 @@
 
 import math
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from metisfl.text import number
+
+if TYPE_CHECKING:
+    from metisfl.api.documents import Estimate, MetricValue, ValidationDocument
 
 _LOWER_IS_BETTER = frozenset({"rmse", "log_loss"})
 
@@ -17,6 +21,13 @@ def supported_digits(value: float, lower: float, upper: float) -> list[str]:
     return [f"{round(each, decimals) + 0.0:.{max(decimals, 0)}f}" for each in (value, lower, upper)]
 
 
+def written_like(value: float, metric: Estimate | MetricValue | None) -> str:
+    """Write a value with the digits of the metric that it stands beside, so that equal values look equal."""
+    if metric is None or metric.lower is None or metric.upper is None:
+        return number(value)
+    return supported_digits(value, metric.lower, metric.upper)[0]
+
+
 def supported_fields(value: float, lower: float, upper: float, error: float) -> dict[str, float]:
     """Return the rounded fields of an estimate. From all their digits, the number of events could be computed."""
     value, lower, upper = map(float, supported_digits(value, lower, upper))
@@ -26,6 +37,15 @@ def supported_fields(value: float, lower: float, upper: float, error: float) -> 
 def interval_text(value: float, lower: float, upper: float) -> str:
     """Return a text such as "0.80 (0.72 to 0.87)"."""
     return "{} ({} to {})".format(*supported_digits(value, lower, upper))
+
+
+def needed_for_intervals(validation: ValidationDocument) -> str:
+    """Say what a site without intervals lacks. If the total has intervals, all sites have allowed them."""
+    counts = f"at least {validation.min_count} held-out {'persons' if validation.has_persons else 'examples'}"
+    if validation.classes:
+        counts += " in each class"
+    permission = "" if validation.overall else ", and an external site must allow them"
+    return f"for intervals, a site needs {counts}{permission}"
 
 
 def verdict(name: str, lower: float, upper: float) -> str:

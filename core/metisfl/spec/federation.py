@@ -51,6 +51,9 @@ API_GROUP = "metisfl.dev"
 API_VERSION = "v1alpha1"
 KIND = "Federation"
 MANAGER = "metisfl.dev/operator"
+SITE_LABEL = "siteLabel"
+"""The parameter of a learner group with the name of its site, in any script."""
+
 MANAGER_PATTERN = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?/[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$"
 PLURAL = "federations"
 
@@ -266,6 +269,11 @@ class FederationSpec(SpecModel):
     @property
     def training_groups(self) -> list[LearnerGroup]:
         return [group for group in self.learner_groups if not group.evaluates_only]
+
+    @property
+    def group_labels(self) -> dict[str, str]:
+        """What results call the sites of groups whose names cannot spell that, by the groups' names."""
+        return {group.name: label for group in self.learner_groups if (label := group.parameters.get(SITE_LABEL))}
 
     @property
     def evaluator_groups(self) -> list[LearnerGroup]:

@@ -1,11 +1,12 @@
 """Tables of each learner's own data, and of how one model version performs on it. Pure."""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from metisfl.api import EvaluationDocument, FederationDocument
-from metisfl.api.documents import LearnerState, ValidationRow
-from metisfl.display.formatting import state_name
-from metisfl.display.intervals import interval_text
+from metisfl.api.documents import Estimate, LearnerState, ValidationRow
+from metisfl.display.formatting import printable, state_name
+from metisfl.display.intervals import needed_for_intervals, supported_digits, written_like
 from metisfl.metrics.intervals import OF_COUNTS
 from metisfl.text import listed, number
 from metisfl.wire.limits import GLOBAL_MODEL
@@ -18,6 +19,12 @@ _COUNTS = {"usable_rows", "train_examples", "test_examples", "partitions"}
 _DECISIONS = (LearnerState.PAUSED, LearnerState.DECLINED, LearnerState.LEFT)
 
 
+class _Cell(NamedTuple):
+    value: float
+    text: str
+    interval: str = ""
+
+
 def site_results(document: FederationDocument, evaluations: Sequence[EvaluationDocument]) -> list[str]:
     """Return the lines of a table with each learner's metrics, and with their mean, lowest and highest values.
 
@@ -26,26 +33,28 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     if not evaluations:
         return [NOTHING]
     version = evaluations[0].version
-    metrics_by_learner = [_columns(evaluation) for evaluation in evaluations]
-    names = list(dict.fromkeys(name for metrics in metrics_by_learner for name in metrics))
-    means = {metric.name: metric.value for metric in document.of_result().metrics if metric.version == version}
-    lowest = {name: min(_values_of(name, metrics_by_learner)) for name in names}
-    highest = {name: max(_values_of(name, metrics_by_learner)) for name in names}
-
     sites = _validated_sites(document)
+    cells_by_learner = [_site_cells(evaluation, sites.get(evaluation.learner)) for evaluation in evaluations]
+    names = list(dict.fromkeys(name for cells in cells_by_learner for name in cells))
+    columns = [[cells[name] for cells in cells_by_learner if name in cells] for name in names]
+    overall = [metric for metric in document.of_result().metrics if metric.version == version]
+    means = {metric.name: written_like(metric.value, metric) for metric in overall}
+
     rows = [["LEARNER", "EXAMPLES", *names]]
-    for evaluation, learner_metrics in zip(evaluations, metrics_by_learner, strict=True):
-        cells = [_site_cell(sites.get(evaluation.learner), learner_metrics, name) for name in names]
-        rows.append([evaluation.learner, str(evaluation.examples), *cells])
-    rows.append(["(mean)", "", *_cells(means, names)])
-    rows.append(["(lowest)", "", *_cells(lowest, names)])
-    rows.append(["(highest)", "", *_cells(highest, names)])
+    for evaluation, cells in zip(evaluations, cells_by_learner, strict=True):
+        texts = [cells[name].text + cells[name].interval if name in cells else "-" for name in names]
+        rows.append([_with_label(document, evaluation.learner), str(evaluation.examples), *texts])
+    rows.append(["(mean)", "", *(means.get(name, "-") for name in names)])
+    rows.append(["(lowest)", "", *(min(column).text for column in columns)])
+    rows.append(["(highest)", "", *(max(column).text for column in columns)])
     if document.named_models or any(evaluation.model for evaluation in evaluations):
         models = ["MODEL", *(evaluation.model or GLOBAL_MODEL for evaluation in evaluations), "", "", ""]
         rows = [[row[0], model, *row[1:]] for row, model in zip(rows, models, strict=True)]
     lines = [f"version {version}", *in_columns(rows)]
-    if any(cell.startswith("≈") for row in rows for cell in row):
-        lines.append("≈: no interval; the site's policy withholds it, or the site has too few events or errors")
+    if document.result and any(cell.startswith("≈") for row in rows for cell in row):
+        lines.append(f"≈: rounded, without an interval; {needed_for_intervals(document.result.validations[0])}")
+        if any(site.metrics for site in sites.values()):
+            lines.append("   it also withholds those that could reveal a small count")
     if rounds := [f"{each.best_baseline_round} at {each.learner}" for each in evaluations if each.best_baseline]:
         lines.append(f"each local baseline is shown at its own best round: {listed(rounds)}")
     return lines
@@ -60,7 +69,9 @@ def site_rows(document: FederationDocument) -> list[str]:
     for learner in learners:
         if learner.train_examples or learner.test_examples:
             counts = [learner.usable_rows, learner.train_examples, learner.test_examples, learner.partitions]
-            rows.append([learner.id, *("-" if count is None else str(count) for count in counts)])
+            rows.append(
+                [_with_label(document, learner.id), *("-" if count is None else str(count) for count in counts)]
+            )
     return ["", *in_columns(rows)]
 
 
@@ -102,46 +113,37 @@ def site_states(document: FederationDocument) -> list[str]:
     return lines
 
 
+def _with_label(document: FederationDocument, learner: str) -> str:
+    label = (document.group_labels or {}).get(learner.rpartition("-")[0])
+    return f"{learner} ({printable(label)})" if label else learner
+
+
 def _validated_sites(document: FederationDocument) -> dict[str, ValidationRow]:
     return {row.label: row for each in (document.result.validations if document.result else ()) for row in each.sites}
 
 
-def _site_cell(site: ValidationRow | None, metrics: dict[str, float], name: str) -> str:
-    if site is None or name not in metrics:
-        return _cell(metrics, name)
-    estimate = site.metrics.get(name)
-    if not site.metrics or (estimate is None and name in OF_COUNTS | {"auc"}):
-        return f"≈{number(metrics[name], 2)}"
-    # Both are rounded. If they differ by more, the learner's code means something else by that name.
-    if estimate and abs(estimate.value - metrics[name]) <= max((estimate.upper - estimate.lower) / 5, 0.005):
-        return interval_text(*estimate.numbers)
-    return _cell(metrics, name)
-
-
-def _columns(evaluation: EvaluationDocument) -> dict[str, float]:
-    """Return a learner's metrics by column, each followed by its local baseline if there is one.
+def _site_cells(evaluation: EvaluationDocument, site: ValidationRow | None) -> dict[str, _Cell]:
+    """Return a learner's metrics by column, each followed by its local baseline, which is written with the same digits.
 
     The baseline is the same metric of a model that was trained on this learner's data only.
     """
     baseline = evaluation.best_baseline or evaluation.local_baseline  # A stored one may have no best round.
-    columns = {}
+    cells = {}
     for name, value in evaluation.metrics.items():
-        columns[name] = value
-        if name in baseline:
-            columns[f"{name} (local baseline)"] = baseline[name]
-    return columns
+        estimate = site.metrics.get(name) if site else None
+        is_rough = site is not None and estimate is None and (not site.metrics or name in OF_COUNTS | {"auc"})
+        # Both are rounded. If they differ by more, the learner's code means something else by that name.
+        if estimate and abs(estimate.value - value) > max((estimate.upper - estimate.lower) / 5, 0.005):
+            estimate = None
+        interval = " ({1} to {2})".format(*supported_digits(*estimate.numbers)) if estimate else ""
+        cells[name] = _Cell(value, _site_text(value, estimate, is_rough=is_rough), interval)
+        if (alone := baseline.get(name)) is not None:
+            cells[f"{name} (local baseline)"] = _Cell(alone, _site_text(alone, estimate, is_rough=is_rough))
+    return cells
 
 
-def _values_of(name: str, learners: Sequence[dict[str, float]]) -> list[float]:
-    return [metrics[name] for metrics in learners if name in metrics]
-
-
-def _cells(metrics: dict[str, float], names: Sequence[str]) -> list[str]:
-    return [_cell(metrics, name) for name in names]
-
-
-def _cell(metrics: dict[str, float], name: str) -> str:
-    return number(metrics[name]) if name in metrics else "-"
+def _site_text(value: float, estimate: Estimate | None, *, is_rough: bool) -> str:
+    return f"≈{number(value, 2)}" if is_rough else written_like(value, estimate)
 
 
 def _printable_or_space(character: str) -> str:

@@ -262,7 +262,9 @@ def conclude(
     record = record.model_copy(
         update={
             "final": outcome.final,
+            "is_running": False,
             "ending": _stored_ending(outcome),
+            "failed_log": f"{folder.logs.name}/{outcome.failed_process.log.name}" if outcome.failed_process else None,
             "warnings": warnings,
             "document": record.document.model_copy(update={"warnings": warnings, "fault": outcome.fault}),
             "restarts": restarts,

@@ -10,7 +10,7 @@ import numpy as np
 from metisfl.api.changes import TrivialBaseline
 from metisfl.api.documents import Estimate, ValidationDocument
 from metisfl.display.formatting import metric_order, printable
-from metisfl.display.intervals import interval_text, metric_title
+from metisfl.display.intervals import interval_text, metric_title, written_like
 from metisfl.metrics.paired import pseudo_values
 from metisfl.metrics.pooled import values_of
 from metisfl.text import number, plural
@@ -90,7 +90,8 @@ class Scores:
             in_run = f"  (held out in the run: {number(self.held_out[name])})" if name in self.held_out else ""
             rows.append((metric_title(name, self.classes), f"{text}{in_run}"))
         baseline = self.baseline
-        rows.append(("baseline", f"{baseline.metric} {number(baseline.value)} by {baseline.method}"))
+        trivial = written_like(baseline.value, self._estimates.get(baseline.metric))
+        rows.append(("baseline", f"{baseline.metric} {trivial} by {baseline.method}"))
         title = plural(self.examples, "example")
         if len(self.classes) == 2:
             title += f"; the positive class is {self.classes[1]!r}"

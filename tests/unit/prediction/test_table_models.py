@@ -1,6 +1,7 @@
 """`metisfl predict` and `metisfl evaluate` for generated table projects, against plain PyTorch and scikit-learn."""
 
 import json
+import re
 import runpy
 import shutil
 import sys
@@ -195,7 +196,8 @@ def test_a_classifier_is_scored_as_by_scikit_learn_on_the_rows_of_the_study(pati
     assert scores.baseline.value == y.value_counts(normalize=True).max()
 
     result = command("evaluate", "run", "test.csv")
-    baseline = f"baseline accuracy {scores.baseline.value:.4g} by always answering '{classes[y.mode()[0]]}'"
+    decimals = len(re.search(r"accuracy +\d\.(\d+) \(", result.stdout)[1])
+    baseline = f"baseline accuracy {scores.baseline.value:.{decimals}f} by always answering '{classes[y.mode()[0]]}'"
     assert baseline in " ".join(result.stdout.split())
     assert ("the positive class is 'yes'" in result.stdout) == is_binary
     assert f"left out {200 - len(cohort)} rows outside of the study's where" in result.stderr

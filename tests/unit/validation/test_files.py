@@ -2,10 +2,10 @@
 
 import csv
 
-from metisfl.api.documents import Estimate, ResultDocument, ValidationDocument, ValidationRow
+from metisfl.api.documents import Estimate, EvaluationDocument, ResultDocument, ValidationDocument, ValidationRow
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.metrics.intervals import Interval
-from metisfl_driver.cluster.sites import _site_cell
+from metisfl_driver.cluster.sites import site_results
 from metisfl_driver.local.results.methods import _statistics
 from metisfl_driver.local.results.metrics import validation_texts
 from metisfl_reports.publication.fields import with_rounded_numbers
@@ -56,9 +56,32 @@ def test_the_method_says_how_more_than_two_classes_are_averaged():
     assert "unweighted mean" in " ".join(_statistics([validation("north-0", classes="abc")]))
 
 
+def site_lines(intervals, metrics, baseline, **fields):
+    """The lines of `status --sites` for one site, as words."""
+    sites = [ValidationRow.of("north-0", 127, None, intervals)]
+    result = ResultDocument(version=3, sha256="", validations=[validation().model_copy(update={"sites": sites})])
+    document = record(3).document.model_copy(update={"result": result, **fields})
+    evaluation = EvaluationDocument(
+        version=3, learner="north-0", examples=127, metrics=metrics, local_baseline=baseline
+    )
+    return [" ".join(line.split()) for line in site_results(document, [evaluation])]
+
+
 def test_an_auc_whose_interval_a_site_withholds_for_a_rare_class_is_marked():
-    site = ValidationRow.of("north-0", 127, None, {"accuracy": INTERVAL})
-    assert _site_cell(site, {"auc": 0.8572}, "auc") == "≈0.86"
+    lines = site_lines({"accuracy": INTERVAL}, {"auc": 0.8572}, {"auc": 0.8572})
+    assert lines[2] == "north-0 127 ≈0.86 ≈0.86"
+    assert "a site needs at least 11 held-out examples in each class" in lines[6]
+
+
+def test_a_site_s_value_has_the_same_digits_wherever_it_stands():
+    lines = site_lines({"auc": INTERVAL}, {"auc": 0.8041}, {"auc": 0.8041}, group_labels={"north": "北"})
+    assert lines[2] == "north-0 (北) 127 0.80 (0.78 to 0.83) 0.80"
+    assert lines[4:] == ["(lowest) 0.80 0.80", "(highest) 0.80 0.80"]
+
+
+def test_a_publication_says_why_it_has_no_sites():
+    document = validation().model_copy(update={"sites": [ValidationRow.of("north-0", 22, None, {})]})
+    assert "a site needs at least 11 held-out examples" in published_validation(document).notes[-1]
 
 
 def test_statistics_are_published_without_what_only_learners_get():

@@ -154,10 +154,10 @@ export class BarChart extends Chart {
   }
 }
 
-/** Values of one metric on a line, a point for each site: what `spreadOf` returns. */
+/** Values of one metric on a line, a point for each site: what `spreadOf` returns, with the legend's `meanText`. */
 export class SpreadChart extends Chart {
   create(width) {
-    const { rows, mean, pooled } = this.data, height = rows.length * ROW_HEIGHT;
+    const { rows, mean, meanText } = this.data, height = rows.length * ROW_HEIGHT;
     const values = rows.flatMap(({ points }) => points.map(({ value }) => value)).concat(mean ?? []);
     const [low, high] = paddedRange(values), x = (value) => 8 + ((value - low) / (high - low)) * (width - 16);
     const svg = svgElement("svg", { viewBox: `0 0 ${width} ${height + BOTTOM}`, height: height + BOTTOM, "aria-hidden": "true" });
@@ -170,17 +170,17 @@ export class SpreadChart extends Chart {
     if (mean !== undefined) svg.append(svgElement("line", { class: "target", x1: x(mean), x2: x(mean), y1: 0, y2: height }));
     rows.forEach(({ kind, points }, row) => {
       const many = points.length > MAX_DOTS, radius = many ? 2.5 : 5;
-      points.forEach(({ learner, value }, index) => {
+      points.forEach(({ learner, value, text }, index) => {
         // Many points are spread over the row's height, so that they do not cover each other.
         const offset = many ? ((index * GOLDEN_RATIO) % 1) - 0.5 : 0, cy = (row + 0.5 + 0.7 * offset) * ROW_HEIGHT;
         const dot = svgElement("circle", { class: `dot spread ${kind}`, cx: x(value).toFixed(1), cy: cy.toFixed(1), r: radius });
-        dot.append(svgElement("title", {}, `${learner} ${number(value)}`));
+        dot.append(svgElement("title", {}, `${learner} ${text}`));
         svg.append(dot);
       });
     });
     this.legend.replaceChildren(
       ...rows.map(({ name, kind }) => element("span", { class: `round ${kind}` }, name)),
-      ...(mean === undefined ? [] : [element("span", { class: "dashed" }, `${pooled ? "pooled" : "mean"} ${number(mean)}`)]),
+      ...(mean === undefined ? [] : [element("span", { class: "dashed" }, meanText)]),
     );
     return svg;
   }

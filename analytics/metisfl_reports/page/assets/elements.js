@@ -48,6 +48,28 @@ export function folded(summary, ...children) {
   return element("details", { class: "folded" }, element("summary", {}, summary), ...children);
 }
 
+/** A button that says how many items a long list has, and shows those after the first `most`. Paper has all of them. */
+export class ShowAll {
+  constructor(list, most, noun) {
+    Object.assign(this, { list, most, noun, isOpen: false });
+    this.node = element("button", { type: "button", class: "show-all" });
+    this.node.addEventListener("click", () => {
+      this.isOpen = !this.isOpen;
+      this.update();
+      if (!this.isOpen) this.node.scrollIntoView({ block: "nearest" });
+    });
+  }
+
+  /** Call this after the list's children have changed. */
+  update() {
+    const { list, most, noun, isOpen, node } = this, count = list.children.length;
+    [...list.children].forEach((item, index) => item.classList.toggle("further", !isOpen && index >= most));
+    show(node, count > most);
+    node.ariaExpanded = isOpen;
+    setText(node, isOpen ? `Show only the first ${most}` : `Show all ${count} ${noun}`);
+  }
+}
+
 /** Have the browser download this content as a file. */
 export function saveFile(blob, name) {
   const address = URL.createObjectURL(blob);

@@ -50,6 +50,12 @@ export function plural(count, noun) {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }
 
+/** `a and b`, or `a, b, c and 4 more`. */
+export function listed(names, most = 3) {
+  const shown = names.length > most + 1 ? [...names.slice(0, most), `${names.length - most} more`] : names;
+  return shown.length > 1 ? `${shown.slice(0, -1).join(", ")} and ${shown.at(-1)}` : shown.join("");
+}
+
 /** With a capital letter and a full stop. */
 export function sentence(text) {
   return text && `${text[0].toUpperCase()}${text.slice(1)}.`;
@@ -68,8 +74,9 @@ export function seconds(time) {
 /** A terminal marks a hidden value with a hyphen, and the page with a dash. */
 export const withDashes = (text) => text.replace(/(?<=^|[ (/])-(?=$|[ )/])/g, "–");
 
-/** A value with the digits that its interval supports, as in metisfl.display.intervals. */
-export function supported(value, { lower, upper }) {
-  const places = 1 - Math.floor(Math.log10(2 * (upper - lower)));
+/** A value with the digits that an interval supports, as in metisfl.display.intervals. Without an interval, as `number`. */
+export function supported(value, { lower, upper } = {}) {
+  if (!(upper > lower)) return number(value);
+  const places = 1 - Math.floor(Math.log10(2 * (upper - lower)) + 1e-9);
   return (Math.round(value * 10 ** places) / 10 ** places).toFixed(Math.min(20, Math.max(0, places)));
 }

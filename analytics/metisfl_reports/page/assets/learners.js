@@ -2,9 +2,10 @@
 
 import { activityText, kindOf, stateName } from "./activities.js";
 import { element, find, setText, show } from "./elements.js";
-import { percent } from "./format.js";
+import { exactDuration, percent } from "./format.js";
+import { updateTimes } from "./spans.js";
 import { byName, isHealthy } from "./state.js";
-import { Table } from "./table.js";
+import { SortableTable } from "./table.js";
 
 const MAX_PROBLEMS = 50;
 const HELD_OUT_COLUMN = { title: "held-out examples", number: true, cell: ({ testExamples }) => testExamples };
@@ -17,15 +18,15 @@ const ACCOUNT_COLUMNS = [
 ];
 
 export class LearnersSection {
-  static fields = ["learners", "evaluators", "gone", "federation", "absent", "ending"];
+  static fields = ["learners", "evaluators", "gone", "federation", "absent", "ending", "rounds"];
 
   constructor() {
-    this.groups = new Table("Learner groups");
-    this.problems = element("p", { class: "soft" }, "Learners with a problem");
-    this.learners = new Table("Learners");
+    this.groups = new SortableTable("Learner groups");
+    this.problems = element("p", { class: "soft" });
+    this.learners = new SortableTable("Learners");
     this.none = element("p", { class: "soft" }, "No learner has joined yet.");
     this.notJoined = element("p", { class: "soft" });
-    this.evaluators = new Table("Evaluators");
+    this.evaluators = new SortableTable("Evaluators");
     find("#learners").append(this.groups.node, this.problems, this.learners.node, this.none, this.notJoined);
     find("#evaluators").append(this.evaluators.node);
   }
@@ -39,7 +40,9 @@ export class LearnersSection {
       const hasRows = learners.some(({ usableRows }) => usableRows);
       this.groups.update(hasRows ? [...GROUP_COLUMNS, GROUP_ROWS_COLUMN] : GROUP_COLUMNS, groupsOf(learners), ([name]) => name);
     }
-    const shown = state.inAggregate ? learners.filter((learner) => !isHealthy(learner)).slice(0, MAX_PROBLEMS) : learners;
+    const unhealthy = learners.filter((learner) => !isHealthy(learner));
+    const shown = state.inAggregate ? unhealthy.slice(0, MAX_PROBLEMS) : learners;
+    setText(this.problems, `Learners with a problem${unhealthy.length > shown.length ? `: the first ${shown.length} of ${unhealthy.length}` : ""}`);
     show(this.none, !learners.length);
     const notJoined = state.federation?.notJoined ?? [];
     show(this.notJoined, notJoined.length > 0);
@@ -49,6 +52,7 @@ export class LearnersSection {
       { title: "learner", cell: ({ id }) => id },
       ...(state.hasRounds ? [
         { title: "rounds", number: true, cell: ({ contributions }) => `${contributions} of ${state.federation.committedRounds}` },
+        ...timeColumns(state),
         { title: "training examples", number: true, cell: ({ trainExamples }) => trainExamples },
         HELD_OUT_COLUMN,
         ...rowColumns(shown),
@@ -66,11 +70,13 @@ export class LearnersSection {
   }
 }
 
-function updateLearners(table, { run, isLive }, learners, [name, ...counts]) {
+function updateLearners(table, state, learners, [name, ...counts]) {
+  const { run, isLive } = state, hasLabels = learners.some(({ id }) => state.nameOf(id) !== id);
   const hasErrors = learners.some(({ message }) => message), hasCode = learners.some(({ codeSha256 }) => codeSha256);
   show(table.node, learners.length > 0);
   table.update([
     name,
+    ...(hasLabels ? [{ title: "site", cell: ({ id }) => state.nameOf(id) }] : []),
     ...(isLive ? [{ title: "now", cell: activityCell }] : []),
     ...(hasErrors ? [{ title: "last error", kind: "error", cell: ({ message }) => message }] : []),
     ...counts,
@@ -88,6 +94,13 @@ function codeOf({ codeSha256 = "", resultCodeSha256 = codeSha256 }, run) {
 function accountColumns({ run, final }, learners) {
   const known = ACCOUNT_COLUMNS.filter(({ field }) => learners.some((learner) => learner[field] !== undefined));
   return run && !final && known[0]?.field === "resultRounds" ? known.slice(0, 1) : known;
+}
+
+/** The column of the time that each learner's last update took, if that is known. */
+function timeColumns(state) {
+  const times = state.inAggregate ? new Map() : updateTimes(state), value = ({ id }) => times.get(id);
+  const cell = (learner) => (times.has(learner.id) ? exactDuration(value(learner)) : "–");
+  return times.size ? [{ title: "time in last round", number: true, value, cell }] : [];
 }
 
 /** The column of the rows used, unless no learner reports them, as when its own code loads the data. */

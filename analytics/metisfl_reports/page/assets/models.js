@@ -3,7 +3,7 @@
 import { Coverage } from "./coverage.js";
 import { element, find, setText, show } from "./elements.js";
 import { decimals, shellWord, size } from "./format.js";
-import { Table } from "./table.js";
+import { SortableTable } from "./table.js";
 
 const MAX_METRICS = 6;
 
@@ -13,7 +13,7 @@ export class ModelsSection {
   /** `download(version)` saves a version; a report has none. */
   constructor({ download }) {
     this.download = download;
-    this.table = new Table("Model versions");
+    this.table = new SortableTable("Model versions");
     this.none = element("p", { class: "soft" });
     this.encrypted = element("p", { class: "soft" },
       "The controller stores trained versions encrypted. Size and SHA-256 are those of the encrypted file.",
@@ -44,7 +44,7 @@ export class ModelsSection {
       ...[...names].slice(0, MAX_METRICS).map((name) => ({ title: name, number: true, cell: (model) => decimals(metric(model, name)) })),
       ...(models.some((model) => model.namedModels) ? [{ title: "metrics of", cell: evaluatedModels }] : []),
       ...new Coverage(state).columns(models),
-      { title: "size", number: true, cell: ({ bytes }) => size(bytes) },
+      { title: "size", number: true, value: ({ bytes }) => bytes, cell: ({ bytes }) => size(bytes) },
       { title: "SHA-256", kind: "checksum", cell: ({ sha256 }) => ({ text: sha256, title: sha256 }) },
       this.download && !ending
         ? { title: "file", create: ({ version }) => this.createButton(version) }

@@ -1,7 +1,7 @@
 // ROC curves over the held-out examples of all sites.
 
 import { element, find, show, svgElement } from "./elements.js";
-import { decimals } from "./format.js";
+import { decimals, supported } from "./format.js";
 import { Table } from "./table.js";
 
 const SIDE = 240, MARGIN = 44;
@@ -10,7 +10,7 @@ export class RocSection {
   static fields = ["federation"];
 
   update({ measured }) {
-    const curves = measured.rocCurves ?? [], shown = JSON.stringify(curves);
+    const curves = (measured.rocCurves ?? []).map((curve) => ({ ...curve, auc: aucText(curve, measured) })), shown = JSON.stringify(curves);
     const drawn = curves.filter(({ truePositiveRates }) => truePositiveRates.length);
     if (shown === this.shown) return;
     this.shown = shown;
@@ -18,6 +18,12 @@ export class RocSection {
     find("#roc .cards").replaceChildren(...drawn.map(rocCard));
     find("#thresholds").replaceChildren(...curves.filter(({ thresholds }) => thresholds?.length).flatMap(thresholdTable));
   }
+}
+
+/** An AUC that has an interval is written as at the top of the page. */
+function aucText({ version, source, auc }, { metrics, evaluatorMetrics }) {
+  const metric = (source === "Evaluators" ? evaluatorMetrics : metrics)?.find((each) => each.name === "auc" && each.version === version);
+  return metric?.pooled && metric.lower !== undefined ? supported(metric.value, metric) : decimals(auc);
 }
 
 function thresholdTable({ version, source, thresholds }) {
@@ -31,7 +37,7 @@ function thresholdTable({ version, source, thresholds }) {
 function rocCard({ version, source, auc, truePositiveRates: rates }) {
   const x = (rate) => MARGIN + SIDE * rate, y = (rate) => 8 + SIDE * (1 - rate);
   const points = [[0, 0], ...rates.map((rate, index) => [index / (rates.length - 1), rate])];
-  const caption = `AUC ${decimals(auc)}: version ${version} on the held-out examples of the ${source.toLowerCase()}.`;
+  const caption = `AUC ${auc}: version ${version} on the held-out examples of the ${source.toLowerCase()}.`;
   const text = (content, attributes) => svgElement("text", { "text-anchor": "middle", ...attributes }, String(content));
   const drawing = svgElement("svg", { viewBox: `0 0 ${SIDE + MARGIN + 8} ${SIDE + MARGIN + 4}`, role: "img", "aria-label": caption },
     ...[0, 0.5, 1].flatMap((rate) => [

@@ -5,7 +5,7 @@ import { Coverage } from "./coverage.js";
 import { element, find, setText, show } from "./elements.js";
 import { decimals, exactDuration, plural, seconds, sentence, size } from "./format.js";
 import { describeBars, phaseBars } from "./series.js";
-import { Table } from "./table.js";
+import { SortableTable } from "./table.js";
 
 const MAX_ROUNDS = 500;
 
@@ -16,7 +16,7 @@ export class RoundsSection {
     this.bars = new BarChart();
     this.caption = element("figcaption");
     find("#rounds figure").append(this.bars.legend, this.bars.drawing, this.caption);
-    this.table = new Table("Rounds");
+    this.table = new SortableTable("Rounds");
     this.omitted = element("p", { class: "soft" });
     this.details = find("#rounds details");
     this.details.append(this.table.node, this.omitted);
@@ -39,19 +39,21 @@ export class RoundsSection {
     const names = new Set(shown.flatMap((round) => Object.keys(metricsOf(round))));
     const columns = [
       { title: unit, cell: (round) => round.number },
-      { title: "time", number: true, cell: (round) => exactDuration(seconds(round.endedAt) - seconds(round.startedAt)) },
+      { title: "time", number: true, value: secondsOf, cell: (round) => exactDuration(secondsOf(round)) },
       { title: "learners", number: true, cell: (round) => `${round.contributors} of ${round.participants}` },
       { title: "lost", cell: (round) => (round.lost ?? []).join(", ") },
       ...(shown.some((round) => round.merger) ? [{ title: "merged by", cell: (round) => round.merger ?? "" }] : []),
       ...new Coverage(this.state).columns(shown),
       ...[...names].map((name) => ({ title: name, number: true, cell: (round) => decimals(metricsOf(round)[name]) })),
-      { title: "received", number: true, cell: (round) => size(round.bytesReceived) },
-      { title: "sent", number: true, cell: (round) => size(round.bytesSent) },
+      { title: "received", number: true, value: (round) => round.bytesReceived, cell: (round) => size(round.bytesReceived) },
+      { title: "sent", number: true, value: (round) => round.bytesSent, cell: (round) => size(round.bytesSent) },
     ];
     this.table.update(columns, shown, (round) => round.number);
     setText(this.omitted, omitted ? `${plural(omitted, `earlier ${unit}`)} left out here; history.sqlite holds all.` : "");
   }
 }
+
+const secondsOf = ({ startedAt, endedAt }) => seconds(endedAt) - seconds(startedAt);
 
 function metricsOf({ metrics = [], evaluatorMetrics = [] }) {
   return Object.fromEntries([

@@ -1,6 +1,6 @@
 // The numbers behind curves and bars.
 
-import { exactDuration, number, plural, seconds, sentence } from "./format.js";
+import { exactDuration, listed, number, plural, seconds, sentence } from "./format.js";
 
 const MAX_BARS = 120;
 
@@ -53,13 +53,19 @@ export function describeCurve(curve, unit, result) {
   return [["held-out", curve.heldOut], ["training", curve.training], ["evaluators'", curve.evaluators]]
     .filter(([, found]) => found.length)
     .map(([label, found]) => {
-      const [[first, from], [last, to]] = [found[0], found.at(-1)];
-      const text = `${label} ${curve.name} from ${number(from)} at ${unit} ${first} to ${number(to)} at ${unit} ${last}`;
+      const text = `${label} ${curve.name} ${describeCourse(found, unit)}`;
       // A training metric belongs to the round, and not to the version that it creates.
       const point = found !== curve.training && found.find(([version]) => version === result);
       return point ? `${text}, and ${number(point[1])} for the result` : text;
     })
     .join("; ");
+}
+
+function describeCourse(found, unit) {
+  const [[first, from], [last, to]] = [found[0], found.at(-1)];
+  if (first === last) return `${number(from)} at ${unit} ${first}`;
+  if (found.every(([, value]) => number(value) === number(from))) return `${number(from)} from ${unit} ${first} to ${last}`;
+  return `from ${number(from)} at ${unit} ${first} to ${number(to)} at ${unit} ${last}`;
 }
 
 /**
@@ -96,31 +102,36 @@ function median(values) {
 }
 
 /**
- * One metric of all sites: {name, mean, rows: [{name, kind, points: [{learner, value}]}]}. The rows are the federation's
- * model and, where there are any, models trained on one site's data alone. There is no row without finite values.
+ * One metric of all sites: {name, mean, rows: [{name, kind, points: [{learner, value, text}]}]}. The rows are the
+ * federation's model and, where there are any, models trained on one site's data alone. There is no row without finite
+ * values. `write(value, evaluation)` returns a point's text.
  */
-export function spreadOf(name, evaluations, mean) {
+export function spreadOf(name, evaluations, mean, write = (value) => number(value)) {
   const pointsOf = (key) => evaluations
-    .map((evaluation) => ({ learner: evaluation.learner, value: evaluation[key]?.[name] }))
-    .filter(({ value }) => Number.isFinite(value));
+    .filter((each) => Number.isFinite(each[key]?.[name]))
+    .map((each) => ({ learner: each.learner, value: each[key][name], text: write(each[key][name], each) }));
   const federation = { name: "federation", kind: "series-1", points: pointsOf("metrics") };
   const baseline = { name: "local baseline", kind: "series-2", points: pointsOf("localBaseline") };
   const rows = federation.points.length ? [federation, baseline].filter(({ points }) => points.length) : [];
   return { name, mean: Number.isFinite(mean) ? mean : undefined, rows };
 }
 
-/** The lowest and the highest value, and how often the federation's model differs from the local baseline. */
+/** The lowest and the highest value, and how often the federation's model differs from the local baseline. Values that
+ * are written alike count as equal. */
 export function describeSpread({ rows: [federation, baseline] }) {
-  const sorted = [...federation.points].sort((a, b) => a.value - b.value), [lowest, highest] = [sorted[0], sorted.at(-1)];
-  const at = ({ value, learner }) => `${number(value)} at ${learner}`;
-  const range = lowest === highest ? at(lowest) : `from ${at(lowest)} to ${at(highest)}`;
-  if (!baseline) return sentence(range);
-  const alone = new Map(baseline.points.map(({ learner, value }) => [learner, value]));
-  const pairs = federation.points.filter(({ learner }) => alone.has(learner));
-  const above = pairs.filter(({ learner, value }) => value > alone.get(learner)).length;
-  const below = pairs.filter(({ learner, value }) => value < alone.get(learner)).length;
-  const [count, word] = above >= below ? [above, "above"] : [below, "below"];
-  return `${sentence(range)} ${sentence(`${word} the local baseline at ${count} of ${plural(pairs.length, "site")}`)}`;
+  const sorted = federation.points.toSorted((a, b) => a.value - b.value), [lowest, highest] = [sorted[0], sorted.at(-1)];
+  const at = ({ text }) => {
+    const sites = federation.points.filter((point) => point.text === text).map(({ learner }) => learner);
+    return `${text} at ${sites.length > 2 && sites.length === sorted.length ? `all ${sites.length} sites` : listed(sites, 2)}`;
+  };
+  const range = sentence(lowest.text === highest.text ? at(lowest) : `from ${at(lowest)} to ${at(highest)}`);
+  const alone = new Map(baseline?.points.map((point) => [point.learner, point]));
+  const signs = federation.points.filter(({ learner }) => alone.has(learner))
+    .map(({ learner, value, text }) => (text === alone.get(learner).text ? 0 : Math.sign(value - alone.get(learner).value)));
+  if (!signs.length) return range;
+  const [above, below, equal] = [1, -1, 0].map((sign) => signs.filter((each) => each === sign).length);
+  const [count, words] = equal === signs.length ? [equal, "About equal to"] : above >= below ? [above, "Above"] : [below, "Below"];
+  return `${range} ${words} the local baseline at ${count} of ${plural(signs.length, "site")}.`;
 }
 
 /** Round numbers from `low` to `high`, about `count` of them. */

@@ -2,38 +2,55 @@
 
 import { SpreadChart } from "./charts.js";
 import { element, find, resize, setText, show } from "./elements.js";
-import { decimals, supported } from "./format.js";
+import { decimals, number, supported } from "./format.js";
 import { describeSpread, metricOrder, spreadOf } from "./series.js";
 import { byName } from "./state.js";
-import { Table } from "./table.js";
+import { SortableTable } from "./table.js";
 
 const MAX_CHARTS = 4;
+/** A site may have intervals, and withhold those of these metrics. */
+const WITHHELD = ["accuracy", "auc", "f1", "precision", "recall", "specificity"];
 
 export class SitesSection {
-  static fields = ["evaluations", "models"];
+  static fields = ["evaluations", "models", "federation", "ending"];
 
   constructor() {
     this.cards = element("div", { class: "cards" });
-    this.table = new Table("Results of each site");
+    this.table = new SortableTable("Results of each site");
+    this.note = element("p", { class: "soft" });
     this.charts = new Map();
-    find("#sites").append(this.cards, this.table.node);
+    find("#sites").append(this.cards, this.table.node, this.note);
   }
 
-  update({ evaluations: reported, measured, inAggregate }) {
-    const evaluations = reported.map((each) => ({ ...each, localBaseline: each.bestBaseline ?? each.localBaseline }));
-    show(find("#sites"), evaluations.length > 0);
-    if (!evaluations.length) return;
+  update(state) {
+    const { evaluations: reported, measured: { metrics = [], validations = [] }, inAggregate } = state;
+    const shown = JSON.stringify([reported, metrics, validations, inAggregate, state.federation.groupLabels]);
+    if (shown === this.shown) return;
+    this.shown = shown;
+    show(find("#sites"), reported.length > 0);
+    if (!reported.length) return;
+    const validated = new Map(validations.flatMap(({ sites }) => sites).map((site) => [site.label, site.metrics]));
+    const evaluations = reported.toSorted((a, b) => byName({ id: a.learner }, { id: b.learner })).map((each) => ({
+      ...each,
+      id: each.learner,
+      learner: state.nameOf(each.learner),
+      localBaseline: each.bestBaseline ?? each.localBaseline ?? {},
+      intervals: validated.get(each.learner),
+    }));
     const [{ version }] = evaluations, names = metricNames(evaluations);
     const aboutBaselines = evaluations.some((each) => each.bestBaseline) ? " Each local baseline is shown at its own best round." : "";
     setText(find("#sites p"), `Version ${version} on each learner's own held-out examples.${aboutBaselines}`);
-    const means = new Map((measured.metrics ?? []).map((metric) => [metric.name, metric.version === version ? metric.value : undefined]));
-    const pooled = new Set((measured.metrics ?? []).filter((metric) => metric.pooled).map(({ name }) => name));
-    const spreads = names.map((name) => ({ ...spreadOf(name, evaluations, means.get(name)), pooled: pooled.has(name) }))
-      .filter(({ rows }) => rows.length).slice(0, MAX_CHARTS);
+    const spreads = names.map((name) => {
+      const overall = metrics.find((each) => each.name === name && each.version === version);
+      const spread = spreadOf(name, evaluations, overall?.value, (value, { intervals }) => siteText(value, name, intervals, number));
+      return { ...spread, meanText: overall && `${overall.pooled ? "pooled" : "mean"} ${supported(overall.value, overall)}` };
+    }).filter(({ rows }) => rows.length).slice(0, MAX_CHARTS);
     resize(this.cards, spreads.length, () => this.createCard());
     spreads.forEach((spread, index) => this.updateCard(this.cards.children[index], spread));
     show(this.table.node, !inAggregate);
-    if (!inAggregate) this.updateTable([...evaluations].sort((a, b) => byName({ id: a.learner }, { id: b.learner })), names, measured.validations ?? []);
+    if (!inAggregate) this.updateTable(evaluations, names);
+    const rough = evaluations.filter((each) => Object.keys(each.metrics).some((name) => isRough(name, each.intervals)));
+    setText(this.note, rough.length ? whyRough(validations[0], rough) : "");
   }
 
   createCard() {
@@ -49,27 +66,38 @@ export class SitesSection {
     setText(find("figcaption", node), describeSpread(spread));
   }
 
-  updateTable(evaluations, names, validations) {
-    const hasBaseline = (name) => evaluations.some(({ localBaseline = {} }) => name in localBaseline);
+  updateTable(evaluations, names) {
+    const column = (name, key, title, kind) => ({
+      title, kind, number: true, value: (each) => each[key][name], cell: (each) => siteText(each[key][name], name, each.intervals, decimals),
+    });
+    const hasBaseline = (name) => evaluations.some(({ localBaseline }) => name in localBaseline);
     this.table.update([
       { title: "learner", cell: ({ learner }) => learner },
       { title: "examples", number: true, cell: ({ examples }) => examples },
       ...names.flatMap((name) => [
-        { title: name, number: true, cell: ({ learner, metrics }) => siteText(learner, name, metrics[name], validations) },
-        ...(hasBaseline(name)
-          ? [{ title: `${name} (local baseline)`, number: true, kind: "soft", cell: ({ localBaseline = {} }) => decimals(localBaseline[name]) }]
-          : []),
+        column(name, "metrics", name),
+        ...(hasBaseline(name) ? [column(name, "localBaseline", `${name} (local baseline)`, "soft")] : []),
       ]),
-    ], evaluations, ({ learner }) => learner);
+    ], evaluations, ({ id }) => id);
   }
 }
 
-/** A value has the digits that the site's interval supports, and two if the site has too few events for one. */
-function siteText(learner, name, value, validations) {
-  const site = validations.flatMap(({ sites }) => sites).find(({ label }) => label === learner), interval = site?.metrics[name];
-  if (!site || value === undefined) return decimals(value);
-  if (interval) return supported(value, interval);
-  return Object.keys(site.metrics).length && !["precision", "recall", "f1"].includes(name) ? decimals(value) : `≈${value.toPrecision(2)}`;
+/** Whether a site withholds a metric's interval. It has no `intervals` unless the result is validated. */
+const isRough = (name, intervals) => intervals && !intervals[name] && (WITHHELD.includes(name) || !Object.keys(intervals).length);
+
+/** A site's value, or that of its local baseline, with the digits that the site's interval supports. */
+function siteText(value, name, intervals, inFull) {
+  if (!Number.isFinite(value)) return inFull(value);
+  if (isRough(name, intervals)) return `≈${number(value, 2)}`;
+  return intervals?.[name] ? supported(value, intervals[name]) : inFull(value);
+}
+
+/** The middle of the text is `needed_for_intervals` in metisfl.display.intervals. */
+function whyRough({ minCount, classes, hasPersons, overall }, sites) {
+  const counts = `at least ${minCount} held-out ${hasPersons ? "persons" : "examples"}${classes.length ? " in each class" : ""}`;
+  const isPartly = sites.some(({ intervals }) => Object.keys(intervals).length);
+  return `≈ marks a rounded value without an interval. For intervals, a site needs ${counts}${overall ? "" : ", and an external site must allow them"}.` +
+    (isPartly ? " It also withholds those that could reveal a small count." : "");
 }
 
 const metricNames = (evaluations) =>

@@ -2,15 +2,17 @@
 // the row's height that it takes.
 
 import { ACTIVITIES, kindOf } from "./activities.js";
-import { duration, seconds } from "./format.js";
+import { duration, listed, seconds } from "./format.js";
 import { byName } from "./state.js";
 
 const MIN_SHARE = 1 / 1000;
 const STEPS = 120;
+const MIN_WAIT_SECONDS = 0.1;
+const MAX_SLOW_NAMES = 5;
 
 /** What each learner did from one time to another. */
 export function learnerRows(state, from, to) {
-  return state.members.sort(byName).map(({ id }) => ({ name: id, segments: segmentsOf(state.spans.get(id) ?? [], from, to) }));
+  return state.members.sort(byName).map(({ id }) => ({ name: state.nameOf(id), segments: segmentsOf(state.spans.get(id) ?? [], from, to) }));
 }
 
 function segmentsOf(spans, from, to) {
@@ -54,20 +56,28 @@ function stacked(counts, from, to) {
   });
 }
 
-/** Whom the last round waited for, if one update came clearly later than all others; else an empty text. */
-export function describeSlowest({ rounds, spans, unit }) {
-  const round = rounds.at(-1);
-  if (!round || unit === "version") return "";
-  const from = seconds(round.startedAt), to = seconds(round.endedAt), ends = new Map();
+/** For each learner that has trained in the last round, the seconds from the round's start until its update had arrived. */
+export function updateTimes({ rounds, spans, unit }) {
+  const round = rounds.at(-1), times = new Map();
+  if (!round || unit === "version") return times;
+  const from = seconds(round.startedAt), to = seconds(round.endedAt);
   for (const [id, entries] of spans) {
     entries.forEach(({ activity, from: begin }, index) => {
       // The news of the last upload can arrive after the round's end, so the training before it counts too.
       const isUpdate = activity === "Training" || (activity === "Uploading" && entries[index - 1]?.activity !== "Merging");
-      if (isUpdate && begin >= from && begin < to) ends.set(id, Math.min(entries[index + 1]?.from ?? to, to));
+      if (isUpdate && begin >= from && begin < to) times.set(id, Math.min(entries[index + 1]?.from ?? to, to) - from);
     });
   }
-  const [last, previous] = [...ends].map(([id, end]) => ({ id, end })).sort((a, b) => b.end - a.end);
-  const wait = previous ? last.end - previous.end : 0;
-  if (wait <= 0.1 * (to - from)) return "";
-  return `Round ${round.number} waited ${duration(wait)} longer for ${last.id} than for the others.`;
+  return times;
+}
+
+/** Whom the last round waited for, if up to half of the updates came clearly later than the others; else an empty text. */
+export function describeSlowest(state) {
+  const arrivals = [...updateTimes(state)].map(([id, time]) => ({ id, time })).sort((a, b) => b.time - a.time);
+  if (arrivals.length < 2) return "";
+  const round = state.rounds.at(-1), clearGap = Math.max(MIN_WAIT_SECONDS, 0.1 * (seconds(round.endedAt) - seconds(round.startedAt)));
+  const slow = arrivals.findLastIndex(({ time }, index) => index > 0 && index <= arrivals.length / 2 && arrivals[index - 1].time - time > clearGap);
+  if (slow < 0) return "";
+  const wait = duration(arrivals[0].time - arrivals[slow].time), names = arrivals.slice(0, slow).map(({ id }) => state.nameOf(id));
+  return `Round ${round.number} waited ${slow > 1 ? "up to " : ""}${wait} longer for ${listed(names, MAX_SLOW_NAMES)} than for the others.`;
 }

@@ -111,6 +111,19 @@ export class State {
     return [...this.learners.values(), ...this.evaluators.values()];
   }
 
+  /** What the page calls a learner: its name, with the label of its group in place of the group's name. */
+  nameOf(id) {
+    const group = id.replace(/-\d+$/, ""), labels = this.federation?.groupLabels ?? {};
+    if (!Object.hasOwn(labels, group)) return id;
+    const isAlone = id === `${group}-0` && ![this.learners, this.evaluators].some((members) => members.has(`${group}-1`));
+    return isAlone ? labels[group] : labels[group] + id.slice(group.length);
+  }
+
+  /** Whether the run has failed. Its federation may not have ended, or may be complete. */
+  get hasFailed() {
+    return Boolean(this.run?.hasFailed) || (this.ending ?? this.federation)?.state === "Failed";
+  }
+
   /** Whether there are too many learners for a row each. */
   get inAggregate() {
     return this.learners.size + this.evaluators.size > MAX_ROWS;

@@ -3,7 +3,7 @@
 import { activityText } from "./activities.js";
 import { Coverage } from "./coverage.js";
 import { element, find, resize, setText, show } from "./elements.js";
-import { duration, number, plural, seconds, size, wholeDuration, supported } from "./format.js";
+import { duration, listed, number, plural, seconds, size, wholeDuration, supported } from "./format.js";
 import { isHealthy } from "./state.js";
 
 const STATES = {
@@ -21,7 +21,8 @@ const MAX_LEARNER_METRICS = 4;
 const MAX_EVALUATOR_METRICS = 2;
 
 /** A text for the run's state, and its colour. */
-function stateLabel({ federation, absent, ending, isDisconnected, run, final, actions, analysisViews }) {
+function stateLabel({ federation, absent, ending, isDisconnected, run, final, hasFailed, actions, analysisViews }) {
+  if (run && hasFailed) return STATES.Failed;
   if (run && !final) return ["Unfinished", "warn"];
   if (ending && ending.state !== "Complete") return STATES[ending.state];
   if (isDisconnected && !final) return ["Not connected", "warn"];
@@ -46,6 +47,7 @@ export function showSummary(state) {
   setText(find("#state"), label);
   find("#state").className = `state ${colour}`;
   setText(find("#status"), absent.replace(CONDITION, "") || run?.ending || ending?.message || statusText(state));
+  showErrors(state);
   showNextSteps(state);
   showLosses(state);
   // The publication of a federation with a model has only the statistics.
@@ -67,9 +69,22 @@ export function showSummary(state) {
   showTimes(state);
 }
 
+/** The learners' last errors in a run that has failed, unless the status already quotes them. */
+function showErrors(state) {
+  const status = find("#status").textContent;
+  const failed = state.hasFailed ? state.members.filter(({ message }) => message && !status.includes(message)) : [];
+  const texts = [...Map.groupBy(failed, ({ message }) => message)]
+    .map(([message, learners]) => `${listed(learners.map(({ id }) => state.nameOf(id)))}: ${message}`);
+  if (texts.length > MAX_NAMES) texts.splice(MAX_NAMES, Infinity, "The table of learners has further errors.");
+  const list = find("#errors");
+  resize(list, texts.length, () => element("p"));
+  texts.forEach((text, index) => setText(list.children[index], text));
+}
+
 /** Where the files of a local run are, and how it goes on. */
-function showNextSteps({ ending }) {
+function showNextSteps({ ending, run }) {
   const steps = [];
+  if (run?.log) steps.push(["The log in the run's folder is", run.log]);
   if (ending?.log) steps.push(["The log is", ending.log]);
   if (ending?.report) steps.push(["The report is", ending.report]);
   const advice = ending?.state === "Failed" ? "After fixing this, continue with" : "Continue with";
@@ -131,7 +146,7 @@ function showFigures(state) {
   const { federation, run, members, final, learners, isLive, hasRounds, result } = state;
   const { metrics = [], evaluatorMetrics = [] } = state.measured;
   const metric = (label, { value, error, version, pooled, tokens, lower, upper }, coverage = "") => {
-    const text = (each) => (lower === undefined ? number(each) : supported(each, { lower, upper }));
+    const text = (each) => supported(each, { lower, upper });
     const interval = lower === undefined ? "" : `, 95 % CI ${text(lower)} to ${text(upper)}`;
     return { label, value: `${text(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : `mean over ${tokens ? "tokens" : "sites"}`}${interval}${coverage}` };
   };
@@ -143,7 +158,7 @@ function showFigures(state) {
   ];
   if (run?.baseline) {
     const { metric: name, value, method } = run.baseline;
-    figures.push({ label: `baseline ${name}`, value: number(value), remark: method });
+    figures.push({ label: `baseline ${name}`, value: supported(value, metrics.find((each) => each.name === name)), remark: method });
   }
   if (federation.best && !federation.hasPersonalTensors) {
     const { metric: name, source, value, version } = federation.best, title = `${source === "Evaluators" ? "evaluators' " : ""}${name}`;

@@ -1,9 +1,11 @@
 // A table that is updated in place, so that focus and selection survive.
 
-import { element, setText } from "./elements.js";
+import { element, setText, ShowAll } from "./elements.js";
 
 /** The pixels of A4 between margins of 16 mm. */
 const PAPER_WIDTH = 670;
+const FIRST_ROWS = 25;
+const TEXTS = new Intl.Collator(undefined, { numeric: true });
 
 /**
  * Columns are {title, number, kind, cell}. `number` aligns to the right, and `kind` is a class of the cells.
@@ -26,7 +28,7 @@ export class Table {
     if (header !== this.header) {
       this.header = header;
       this.rows.clear();
-      this.head.replaceChildren(...columns.map((column) => element("th", { scope: "col", class: classOf(column) }, column.title)));
+      this.head.replaceChildren(...columns.map((column) => element("th", { scope: "col", class: classOf(column) }, this.heading(column))));
     }
     this.rows = new Map(items.map((item) => {
       const key = keyOf(item), row = this.rows.get(key) ?? createRow(columns, item);
@@ -38,7 +40,53 @@ export class Table {
       this.body.replaceChildren(...wanted);
     }
   }
+
+  heading({ title }) {
+    return title;
+  }
 }
+
+/**
+ * A table that can be long, and that a click on a title sorts. A column of numbers is sorted by the first number in its
+ * texts, unless it has `value(item)`.
+ */
+export class SortableTable extends Table {
+  constructor(label) {
+    super(label);
+    this.showAll = new ShowAll(this.body, FIRST_ROWS, "rows");
+    this.node.append(this.showAll.node);
+    this.order = {};
+  }
+
+  update(columns, items, keyOf) {
+    this.redraw = () => this.update(columns, items, keyOf);
+    const { title, sign } = this.order, chosen = columns.find((column) => column.title === title);
+    super.update(columns, chosen ? sortedBy(chosen, sign, items) : items, keyOf);
+    const direction = sign > 0 ? "ascending" : "descending";
+    columns.forEach((column, index) => (this.head.children[index].ariaSort = column === chosen ? direction : null));
+    this.showAll.update();
+  }
+
+  heading({ title, cell }) {
+    if (!cell) return title;
+    const button = element("button", { type: "button" }, title);
+    button.addEventListener("click", () => {
+      this.order = { title, sign: this.order.title === title ? -this.order.sign : 1 };
+      this.redraw();
+    });
+    return button;
+  }
+}
+
+/** Rows without a number come last in both directions. */
+function sortedBy({ cell, number, value }, sign, items) {
+  const textOf = (item) => String(fieldsOf(cell(item)).text ?? "");
+  if (!number) return items.toSorted((a, b) => sign * TEXTS.compare(textOf(a), textOf(b)));
+  const valueOf = value ?? ((item) => parseFloat(textOf(item).replace(/^[≈<]/, "")));
+  return items.toSorted((a, b) => isNaN(valueOf(a)) - isNaN(valueOf(b)) || sign * (valueOf(a) - valueOf(b)));
+}
+
+const fieldsOf = (cell) => (typeof cell === "object" && cell ? cell : { text: cell });
 
 let openedForPaper = [];
 
@@ -69,7 +117,7 @@ function createRow(columns, item) {
 }
 
 function updateCell(td, cell) {
-  const { text, kind = "", title = "" } = typeof cell === "object" && cell ? cell : { text: cell };
+  const { text, kind = "", title = "" } = fieldsOf(cell);
   const span = td.firstChild;
   setText(span, String(text ?? ""));
   if (span.className !== kind) span.className = kind;

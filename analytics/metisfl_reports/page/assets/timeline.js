@@ -50,7 +50,7 @@ export class TimelineSection {
     this.buttons.forEach((button, index) => button.setAttribute("aria-pressed", String(this.wholeRun === Boolean(index))));
     const [from, to] = this.period();
     this.rows = (state.inAggregate ? groupRows : learnerRows)(state, from, to);
-    const longestName = Math.max(0, ...this.rows.map(({ name }) => name.length));
+    const longestName = Math.max(0, ...this.rows.map(({ name }) => lettersOf(name)));
     const margin = this.rows.length <= MAX_LABELS ? Math.min(0.4 * width, 12 + LETTER * longestName) : 0;
     const rowHeight = Math.max(MIN_ROW_HEIGHT, Math.min(MAX_ROW_HEIGHT, MAX_HEIGHT / this.rows.length));
     this.scale = { from, to, margin, width, rowHeight, x: (time) => margin + ((time - from) / (to - from || 1)) * (width - margin) };
@@ -150,7 +150,12 @@ export class TimelineSection {
   }
 }
 
+/** A character of East Asian scripts is as wide as two letters. */
+const lettersOf = (name) => name.replace(/[\u2e80-\ud7ff\uff00-\uff60]/g, "xx").length;
+
 function shortened(name, margin) {
-  const length = Math.floor((margin - 8) / LETTER);
-  return name.length > length ? `…${name.slice(1 - length)}` : name;
+  const length = Math.floor((margin - 8) / LETTER), end = [...name];
+  if (lettersOf(name) <= length) return name;
+  while (end.length > 1 && lettersOf(end.join("")) >= length) end.shift();
+  return `…${end.join("")}`;
 }

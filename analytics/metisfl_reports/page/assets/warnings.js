@@ -1,10 +1,17 @@
 // The federation's warnings.
 
-import { element, find, resize, setText, show } from "./elements.js";
+import { element, find, resize, setText, show, ShowAll } from "./elements.js";
 import { plural } from "./format.js";
+
+const FIRST_WARNINGS = 6;
 
 export class WarningsSection {
   static fields = ["federation"];
+
+  constructor() {
+    this.showAll = new ShowAll(find("#warnings ul"), FIRST_WARNINGS, "warnings");
+    find("#warnings ul").after(this.showAll.node);
+  }
 
   update({ federation: { warnings = [] } }) {
     const list = find("#warnings ul");
@@ -17,6 +24,7 @@ export class WarningsSection {
       setText(scope, warningScope(warning));
       setText(message, warning.message);
     });
+    this.showAll.update();
   }
 }
 

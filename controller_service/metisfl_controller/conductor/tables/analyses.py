@@ -67,6 +67,7 @@ class Analyses(SumsHost[Asked]):
         self._entries = {entry.name: entry for entry in spec.analyses}
         self._table = table
         self._accept = spec.accept
+        self._labels = spec.group_labels
         self._census = CensusOf(spec.analyses, table)
         self._masked = spec.has_secure_aggregation
         self._declaration = table_of(spec) + analyses_json(spec.analyses)
@@ -242,7 +243,7 @@ class Analyses(SumsHost[Asked]):
         with_own_census = by_number(contributors & self._own_census.keys())
         without_rows = [name for name in with_own_census if not self._census.has_rows(self._own_census[name], entry)]
 
-        names = site_names(contributors)
+        names = site_names(contributors, self._labels)
         if isinstance(result, RegressionResult):
             result = with_site_names(result, names)
         result = result.model_copy(update={"excluded": self._census.excluded(census, entry)})

@@ -162,8 +162,9 @@ def _totals(records: Sequence[RunRecord]) -> dict[str, str]:
     documents = [record.document for record in records]
     reasons = _distinct(document.reason for document in documents)
     seconds = [training_time(record.document, record.created_at).total_seconds() for record in records]
+    without_end = "Failed" if first.has_failed else "Unfinished"
     totals = {
-        "ending": f"{first.document.state}: {reasons}" if first.final else "Unfinished",
+        "ending": f"{first.document.state}: {reasons}" if first.final else without_end,
         "rounds": _spread_text([each.committed_rounds for each in documents], lambda count: f"{round(count, 1):.10g}"),
         "time": _spread_text(seconds, lambda each: duration(timedelta(seconds=each))),
     }

@@ -1,13 +1,14 @@
 """Says which sites would have done better alone."""
 
 from metisfl.api.documents import ValidationRow
+from metisfl.display.formatting import printable
 from metisfl.display.intervals import verdict
 from metisfl.sites.gains import paired_gains
 from metisfl.spec.best import baseline_criterion
 from metisfl.text import listed, plural
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
-from metisfl_reports.validation.view import FAVOURS_BASELINE, metric_names
+from metisfl_reports.validation.view import FAVOURS_BASELINE, metric_names, with_site_labels
 
 
 def with_gains(record: RunRecord, folder: RunFolder) -> RunRecord:
@@ -37,8 +38,8 @@ def _verdicts(gains: list[ValidationRow]) -> str:
 
 def better_alone(record: RunRecord) -> str:
     """Return a line for the run's summary, or an empty text if no site has reported a local baseline."""
-    if record.validations and (gains := record.validations[0].gains):
-        return _verdicts(gains)
+    if record.validations and record.validations[0].gains:
+        return printable(_verdicts(with_site_labels(record.validations[0]).gains))
     of_result = [each for each in record.evaluations if each.version == record.document.result_version]
     baselines = [(each, each.best_baseline) for each in of_result if each.best_baseline]
     if not baselines:

@@ -31,7 +31,9 @@ def left_out_sites(records: Mapping[str, RunRecord]) -> list[ValidationRow]:
             each.overall or each.sites[0] for each in found if each.overall or len(each.sites) == each.site_count == 1
         ]
         examples = rounded_count(record.result.evaluator_metrics[0].examples)
-        sites[site] = ValidationRow(label=site, examples=examples, events=None, metrics=rows[0].metrics if rows else {})
+        metrics = rows[0].metrics if rows else {}
+        label = spec.group_labels.get(site, site)
+        sites[site] = ValidationRow(label=label, examples=examples, events=None, metrics=metrics)
     if not any(row.metrics for row in sites.values()):
         raise ValueError(
             "no left-out site has intervals; they need pooled metrics, table.minCount events and non-events at a site, "

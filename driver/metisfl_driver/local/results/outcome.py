@@ -15,6 +15,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.display.caveats import NAMED_MODELS, PERSONAL_TENSORS
 from metisfl.display.formatting import best_text, duration, evaluators_name
 from metisfl.display.held_out import held_out_text
+from metisfl.display.intervals import written_like
 from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import closing_lines
 from metisfl.faults import Fault, next_step
@@ -303,7 +304,8 @@ def _result_metric_lines(record: RunRecord) -> list[str]:
         texts.setdefault(name, unmeasured if record.has_earlier_result else text)
     rows = [*texts.items(), *validation_texts(record.document)]
     if baseline := trivial_baseline(record):
-        rows.append(("baseline", f"{baseline.metric} {number(baseline.value)} by {baseline.method}"))
+        value = written_like(baseline.value, by_shown_name(record.result).get(baseline.metric))
+        rows.append(("baseline", f"{baseline.metric} {value} by {baseline.method}"))
     if alone := better_alone(record):
         rows.append(("alone", alone))
     return _metric_lines(rows)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from pydantic import BaseModel, ConfigDict, ValidationError
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from pydantic.alias_generators import to_camel
 
 import metisfl
@@ -18,6 +18,7 @@ from metisfl.api import (
     Caveat,
     EvaluationDocument,
     FederationDocument,
+    FederationState,
     ModelDocument,
     RoundDocument,
     WarningDocument,
@@ -47,6 +48,12 @@ class RunRecord(BaseModel):
 
     ending: str
     """Why the run ended, as text."""
+
+    is_running: bool = Field(default=False, exclude=True)
+    """Whether this is the record of a federation that goes on. A summary never is."""
+
+    failed_log: str | None = None
+    """The log of the process that has failed, relative to the run's folder."""
 
     warnings: Sequence[WarningDocument] = []
     federation_yaml: str
@@ -83,6 +90,7 @@ class RunRecord(BaseModel):
         now = datetime.now(UTC)
         return cls(
             final=document.state.final,
+            is_running=not document.state.final,
             ending=document.message or document.reason,
             warnings=document.warnings,
             federation_yaml=federation_yaml,
@@ -94,6 +102,11 @@ class RunRecord(BaseModel):
             has_final_file=document.best is not None,
             **documents,
         )
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the federation has failed, or the run has ended before it. An interrupted run leaves no record."""
+        return self.document.state is FederationState.FAILED or not (self.final or self.is_running)
 
     @property
     def best_model(self) -> ModelDocument | None:

@@ -44,6 +44,8 @@ def render(record: RunRecord) -> str:
             activities=list(record.activities),
             run=RunDocument(
                 ending=record.ending,
+                has_failed=record.has_failed,
+                log=record.failed_log,
                 restarts=record.restarts,
                 seconds=record.seconds,
                 created_at=record.created_at,

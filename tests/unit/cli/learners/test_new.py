@@ -29,6 +29,23 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
+@pytest.mark.parametrize(
+    ("stems", "labels"),
+    [
+        (["東京病院", "Больница"], {"site1": "東京病院", "site2": "Больница"}),
+        (["Zürich", "Łódź"], {"zurich": "Zürich", "odz": "Łódź"}),
+        (["North", "South"], {}),
+    ],
+)
+def test_sites_keep_the_names_that_their_groups_cannot_spell(stems: list[str], labels: dict[str, str]) -> None:
+    random = np.random.default_rng(0)
+    for stem in stems:
+        pd.DataFrame(random.normal(size=(200, 2)), columns=["x", "y"]).to_csv(f"{stem}.csv", index=False)
+    result = new("p", "--data", f"{stems[0]}.csv", "--data", f"{stems[1]}.csv", "--target", "y")
+    assert result.exit_code == 0, result.output
+    assert FederationFile.read(Path("p/federation.yaml")).checked().spec.group_labels == labels
+
+
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_three_files_are_written_and_valid(framework: str) -> None:
     result = new("it works", "--framework", framework)
