@@ -3,6 +3,9 @@
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
+SITE_LABEL = "siteLabel"
+"""The parameter of a learner group with the name of its site, in any script. Only results use it."""
+
 
 def plural(count: int, noun: str) -> str:
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

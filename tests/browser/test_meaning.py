@@ -193,7 +193,8 @@ def test_a_short_round_has_waited_for_nobody(browser, show):
 def test_sites_are_called_by_their_labels(browser, show):
     labels = {"site1": "東京病院", "site2": "Больница", "site3": "Αθήνα"}
     made = validated([0.96, 0.8, 0.7], validation(ACCURACY, group_labels=labels))
-    show(made, group_labels=labels)
+    groups = "".join(f"  - {{name: {name}, parameters: {{siteLabel: {label}}}}}\n" for name, label in labels.items())
+    show(made.model_copy(update={"federation_yaml": made.federation_yaml + groups}))
     assert [row[0] for row in rows(browser, "#sites")] == list(labels.values())
     assert browser.text("#sites figcaption") == "From ≈0.7 at Αθήνα to 0.96 at 東京病院."
     assert "site1" not in browser.text("#analyses")

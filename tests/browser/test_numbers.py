@@ -110,7 +110,9 @@ def test_a_spread_names_the_extremes_and_compares_with_the_local_baseline(script
     ]
     spread = script("spreadOf", "loss", evaluations, 0.2)
     assert [len(row["points"]) for row in spread["rows"]] == [3, 4]
-    assert script("describeSpread", spread) == ("From 0.1 at b to 0.3 at a. Below the local baseline at 2 of 3 sites.")
+    assert script("describeSpread", spread) == (
+        "From 0.1 at b to 0.3 at a. Below the local baseline at 2 of 3 sites, and above it at 1."
+    )
     alone = script("spreadOf", "loss", evaluations[:1], None)
     assert script("describeSpread", alone) == "0.3 at a. Below the local baseline at 1 of 1 site."
     assert script("spreadOf", "loss", evaluations[3:], None)["rows"] == [], "nothing that could be drawn"

@@ -77,7 +77,9 @@ def _blocks(document: ValidationDocument) -> Iterator[Block]:
 
 
 def gain_text(name: str, gain: Estimate | None) -> str:
-    return "–" if gain is None else f"{cell(gain)}, {verdict(name, gain.lower, gain.upper)}"
+    if gain is None:
+        return "–"
+    return f"{cell(gain)}, {verdict(name, gain.lower, gain.upper)}" if any(gain.numbers) else "no difference"
 
 
 def _calibration_plots(document: ValidationDocument) -> Iterator[CalibrationPlot]:

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from metisfl.host.extras import TABLES
-from metisfl.text import listed
+from metisfl.text import SITE_LABEL, listed
 from metisfl_cli.extras import require
 from metisfl_cli.projects.conversations import person_keys, with_language_model
 from metisfl_cli.projects.images import (
@@ -340,8 +340,6 @@ def _group_replacements(
     `parameters` are those of all learners, and `own_parameters` those that belong to one path. The sites of
     `evaluators` do not train.
     """
-    from metisfl.spec.federation import SITE_LABEL
-
     if len(paths) == 1:
         common_parameters = {"data": str(paths[0]), **parameters, **own_parameters.get(paths[0], {})}
         group_lines = [

@@ -260,7 +260,6 @@ def _federation_document(
     document = FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,
-        group_labels=spec.group_labels or None,
         configuration=conductor.specs.configuration.digest,
         incarnation=committed.incarnation,
         state=state,

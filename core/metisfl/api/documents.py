@@ -571,9 +571,6 @@ class FederationDocument(_Document):
     has_personal_tensors: bool = Field(
         default=False, description="Whether learners have reported personal tensors, which the global model lacks"
     )
-    group_labels: dict[str, str] | None = Field(
-        default=None, exclude_if=_is_unset, description="What results call the sites of learner groups, by their names"
-    )
     compared_names: list[ComparedNames] | None = Field(
         default=None, description="The input names that are compared; null until there is a model"
     )

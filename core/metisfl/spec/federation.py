@@ -45,15 +45,13 @@ from metisfl.spec.topology import TopologySpec, TopologyType
 from metisfl.spec.tracking import TrackingSpec
 from metisfl.spec.training import EvaluationSpec, TrainingSpec
 from metisfl.spec.transport import TransportSpec
+from metisfl.text import SITE_LABEL
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 
 API_GROUP = "metisfl.dev"
 API_VERSION = "v1alpha1"
 KIND = "Federation"
 MANAGER = "metisfl.dev/operator"
-SITE_LABEL = "siteLabel"
-"""The parameter of a learner group with the name of its site, in any script."""
-
 MANAGER_PATTERN = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?/[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$"
 PLURAL = "federations"
 

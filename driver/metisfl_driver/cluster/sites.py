@@ -114,7 +114,9 @@ def site_states(document: FederationDocument) -> list[str]:
 
 
 def _with_label(document: FederationDocument, learner: str) -> str:
-    label = (document.group_labels or {}).get(learner.rpartition("-")[0])
+    validations = document.result.validations if document.result else []
+    labels = validations[0].group_labels if validations else None
+    label = (labels or {}).get(learner.rpartition("-")[0])
     return f"{learner} ({printable(label)})" if label else learner
 
 

@@ -10,6 +10,7 @@ from collections.abc import Collection
 from difflib import get_close_matches
 
 from metisfl.faults import Fault
+from metisfl.text import SITE_LABEL
 from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.learner import LearnerContext, TrainingTask
 
@@ -101,7 +102,7 @@ class ParameterCheck:
         if self._awaits_training or self._awaits_evaluation or not isinstance(parameters, Parameters):
             return
 
-        unread = sorted(parameters.keys() - parameters.asked)
+        unread = sorted(parameters.keys() - parameters.asked - {SITE_LABEL})
         if unread == self._reported_unread:
             return
         if not self._context.evaluator:

@@ -104,6 +104,12 @@ def test_a_parameter_is_named_until_it_is_read():
     assert [warning.reason for warning in site.warnings.latest if warning.withdrawn] == ["ParameterNotRead"]
 
 
+def test_the_label_of_a_site_is_no_unread_parameter():
+    site = replace(context(), parameters=Parameters({"siteLabel": "東京"}))
+    ParameterCheck(site, evaluates=False).after_training()
+    assert site.warnings.messages == {}
+
+
 def through_checkpoint(parameters):
     torch.save(parameters, file := io.BytesIO())
     return torch.load(io.BytesIO(file.getvalue()))

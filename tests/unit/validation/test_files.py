@@ -12,6 +12,7 @@ from metisfl_reports.publication.fields import with_rounded_numbers
 from metisfl_reports.publication.validation import published_validation
 from metisfl_reports.result_files.validation import validation_files
 from metisfl_reports.validation.left_out import pooled
+from metisfl_reports.validation.view import gain_text
 from tests.support.local_samples import record
 
 INTERVAL = Interval(0.804, 0.776, 0.828, 0.08)
@@ -38,6 +39,10 @@ def test_the_file_of_gains_has_their_verdicts():
     assert verdicts == {"auc": "better", "log_loss": "worse", "rmse": "cannot tell"}
 
 
+def test_models_with_the_same_answers_are_not_compared():
+    assert gain_text("auc", Estimate(value=0, lower=0, upper=0, error=0)) == "no difference"
+
+
 def test_the_summary_has_the_calibration_of_each_class():
     overall = ValidationRow.of("all", 400, None, {"calibration_slope/0": INTERVAL, "observed_expected/2": INTERVAL})
     validations = [validation(classes="abc").model_copy(update={"overall": overall})]
@@ -59,8 +64,10 @@ def test_the_method_says_how_more_than_two_classes_are_averaged():
 def site_lines(intervals, metrics, baseline, **fields):
     """The lines of `status --sites` for one site, as words."""
     sites = [ValidationRow.of("north-0", 127, None, intervals)]
-    result = ResultDocument(version=3, sha256="", validations=[validation().model_copy(update={"sites": sites})])
-    document = record(3).document.model_copy(update={"result": result, **fields})
+    result = ResultDocument(
+        version=3, sha256="", validations=[validation().model_copy(update={"sites": sites, **fields})]
+    )
+    document = record(3).document.model_copy(update={"result": result})
     evaluation = EvaluationDocument(
         version=3, learner="north-0", examples=127, metrics=metrics, local_baseline=baseline
     )

@@ -131,7 +131,8 @@ export function describeSpread({ rows: [federation, baseline] }) {
   if (!signs.length) return range;
   const [above, below, equal] = [1, -1, 0].map((sign) => signs.filter((each) => each === sign).length);
   const [count, words] = equal === signs.length ? [equal, "About equal to"] : above >= below ? [above, "Above"] : [below, "Below"];
-  return `${range} ${words} the local baseline at ${count} of ${plural(signs.length, "site")}.`;
+  const opposite = above && below ? `, and ${above >= below ? "below" : "above"} it at ${Math.min(above, below)}` : "";
+  return `${range} ${words} the local baseline at ${count} of ${plural(signs.length, "site")}${opposite}.`;
 }
 
 /** Round numbers from `low` to `high`, about `count` of them. */

@@ -24,7 +24,7 @@ export class SitesSection {
 
   update(state) {
     const { evaluations: reported, measured: { metrics = [], validations = [] }, inAggregate } = state;
-    const shown = JSON.stringify([reported, metrics, validations, inAggregate, state.federation.groupLabels]);
+    const shown = JSON.stringify([reported, metrics, validations, inAggregate, state.settings?.groupLabels]);
     if (shown === this.shown) return;
     this.shown = shown;
     show(find("#sites"), reported.length > 0);

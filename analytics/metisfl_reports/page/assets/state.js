@@ -113,7 +113,7 @@ export class State {
 
   /** What the page calls a learner: its name, with the label of its group in place of the group's name. */
   nameOf(id) {
-    const group = id.replace(/-\d+$/, ""), labels = this.federation?.groupLabels ?? {};
+    const group = id.replace(/-\d+$/, ""), labels = this.settings?.groupLabels ?? {};
     if (!Object.hasOwn(labels, group)) return id;
     const isAlone = id === `${group}-0` && ![this.learners, this.evaluators].some((members) => members.has(`${group}-1`));
     return isAlone ? labels[group] : labels[group] + id.slice(group.length);
