@@ -233,6 +233,7 @@ class Session:
         """
         waiting_since: float | None = time.monotonic()
         last_answer_at = last_active_at = time.monotonic()
+        allowed_silence = self._limits.silence
         log = RoundLog()
         change_warnings = self._folder.changes.warnings()
         while True:
@@ -242,7 +243,7 @@ class Session:
             logged_bytes = self._logged_bytes()
             document = self._document()
             if document is not None:
-                last_answer_at = time.monotonic()
+                last_answer_at, allowed_silence = time.monotonic(), self._limits.silence
                 for line in self.warnings.note_lines(document.notes):
                     self._display.note(line)
                 self._show_progress(document, log)
@@ -259,9 +260,11 @@ class Session:
             self._supervisor.judge(name for name in ended if needs_learners or name == CONTROLLER)
             self._supervisor.restart_due()
 
-            if time.monotonic() - last_answer_at > self._limits.silence:
+            if CONTROLLER in ended:  # Its successor loads the model before it answers, as at the start.
+                last_answer_at, allowed_silence = time.monotonic(), self._limits.startup or self._limits.listening
+            if document is None and time.monotonic() - last_answer_at > allowed_silence:
                 raise RunFailedError(
-                    f"the controller has not answered for {plural(round(self._limits.silence), 'second')}", CONTROLLER
+                    f"the controller has not answered for {plural(round(allowed_silence), 'second')}", CONTROLLER
                 )
             if not self._waits_for_sites(document):
                 last_active_at = time.monotonic()

@@ -1,5 +1,7 @@
 """What a run does when it has waited long enough, with limits short enough to see it."""
 
+import os
+import signal
 from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock
@@ -19,6 +21,21 @@ def test_a_controller_that_falls_silent_ends_the_run(tmp_path: Path) -> None:
     assert outcome.exit_code == 1
     assert outcome.message == "the controller has not answered for 1 second"
     assert not outcome.final
+
+
+def test_a_restarted_controller_gets_as_much_time_as_at_the_start(tmp_path: Path, monkeypatch: Any) -> None:
+    monkeypatch.setattr("metisfl_driver.local.processes.restarts.BACKOFF", Backoff(2.0, 30.0))
+    follow = Session.follow
+
+    def kill_and_follow(session: Session) -> None:
+        os.kill(processes_of(tmp_path / "out")["controller"], signal.SIGKILL)
+        eventually(lambda: "controller" in session._supervisor.ended(), "the controller has ended")
+        follow(session)
+
+    monkeypatch.setattr(Session, "follow", kill_and_follow)
+    outcome, notes = run_with(tmp_path, {}, Limits(silence=0.5, stop=1, poll=0.05))
+    assert outcome.complete
+    assert any(text.startswith("controller restarted") for text in notes.texts)
 
 
 def test_a_learner_that_stays_after_the_end_is_stopped_and_the_run_is_complete(
