@@ -118,8 +118,9 @@ def _refuse_sites_with_budget(sites: Sequence[DescribedSite]) -> None:
     budgets = {site.name: budget.max_epsilon for site in sites if (budget := site.policy.differential_privacy)}
     if budgets:
         raise click.UsageError(
-            f"the policy of {listed(budgets)} requires differential privacy; add --epsilon with a budget of at most "
-            f"{min(budgets.values(), key=float)}, or give --descriptions only the files of the other sites"
+            f"the policy of {listed(budgets)} requires differential privacy; add --epsilon, or name only "
+            "the files of the other sites. Training and metrics each spend that ε, and the smallest budget for both is "
+            f"{min(budgets.values(), key=float)}"
         )
 
 

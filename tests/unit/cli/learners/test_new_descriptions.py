@@ -250,11 +250,11 @@ def test_two_sites_keep_their_masks_until_the_user_decides():
 
 def test_a_site_with_a_budget_gets_a_private_study_from_a_form():
     consortium(table(), table(), table(), differentialPrivacy={"maxEpsilon": "4"})
-    assert "add --epsilon with a budget of at most 4" in new(exit_code=2)
-    assert "Fill in" in new("--epsilon 3", exit_code=1)
+    assert "the smallest budget for both is 4" in new(exit_code=2)
+    assert "Fill in" in new("--epsilon 2", exit_code=1)
     Path("study/public-facts.yaml").write_text("person: none\ncolumns: {age: 18 to 99, sex: [f, m], ill: [no, yes]}")
-    new("--epsilon 3")
-    assert written().spec.differential_privacy.epsilon == "3"
+    new("--epsilon 2")
+    assert written().spec.differential_privacy.epsilon == "2"
     assert read_by_sites()["c"]["sex"] == list(cycle("f", "m"))
 
 
