@@ -2253,6 +2253,30 @@ spec:
                   - name
                   type: object
                   x-kubernetes-validations:
+                  - rule: (has(self.external) && self.external == true) == has(self.maxLearners)
+                    message: maxLearners is required for external learner groups, and not allowed for others
+                  - rule: '!(has(self.external) && self.external == true) || !(((has(self.replicas) && self.replicas != 1)
+                      || has(self.image) || has(self.storage) || has(self.resources) || has(self.resourceClaims) || has(self.env)
+                      || has(self.envFrom) || has(self.volumes) || has(self.volumeMounts) || has(self.initContainers) || has(self.nodeSelector)
+                      || has(self.affinity) || has(self.tolerations) || has(self.topologySpreadConstraints) || has(self.priorityClassName)
+                      || has(self.runtimeClassName) || has(self.schedulerName) || has(self.securityContext) || has(self.serviceAccountName)
+                      || has(self.imagePullSecrets) || has(self.podLabels) || has(self.podAnnotations)))'
+                    message: 'an external learner group has no pods: remove replicas, image, storage, resources, resourceClaims,
+                      env, envFrom, volumes, volumeMounts, initContainers, nodeSelector, affinity, tolerations, topologySpreadConstraints,
+                      priorityClassName, runtimeClassName, schedulerName, securityContext, serviceAccountName, imagePullSecrets,
+                      podLabels, podAnnotations'
+                  - rule: (!has(self.env) || self.env.all(x, !x.name.startsWith('METISFL_')))
+                    message: 'env must not set variables that begin with METISFL_: these names are reserved'
+                  - rule: (!has(self.env) || self.env.all(x, !has(x.value) || !has(x.valueFrom)))
+                    message: env must not set both value and valueFrom for a variable
+                  - rule: (!has(self.resourceClaims) || self.resourceClaims.all(x, has(x.resourceClaimName) != has(x.resourceClaimTemplateName)))
+                    message: each of resourceClaims must set either resourceClaimTemplateName or resourceClaimName
+                  - rule: (!has(self.podLabels) || self.podLabels.all(x, !x.startsWith('metisfl.dev/') && !x.startsWith('app.kubernetes.io/')))
+                    message: 'podLabels must not begin with metisfl.dev/ or app.kubernetes.io/: these labels are reserved'
+                  - rule: (!has(self.podLabels) || self.podLabels.all(x, x.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                      && (!has(self.podAnnotations) || self.podAnnotations.all(x, x.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                      && (!has(self.nodeSelector) || self.nodeSelector.all(x, x.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                    message: podLabels, podAnnotations, nodeSelector must have keys such as 'team' or 'example.org/team'
                   - rule: has(self.aggregator) == has(oldSelf.aggregator) && (!has(self.aggregator) || has(self.aggregator.learners)
                       == has(oldSelf.aggregator.learners) && (!has(self.aggregator.learners) || self.aggregator.learners ==
                       oldSelf.aggregator.learners) && has(self.aggregator.levels) == has(oldSelf.aggregator.levels) && (!has(self.aggregator.levels)
@@ -2670,6 +2694,19 @@ spec:
                   storage:
                     size: 1Gi
                   keepVersions: 3
+                x-kubernetes-validations:
+                - rule: (!has(self.env) || self.env.all(x, !x.name.startsWith('METISFL_')))
+                  message: 'env must not set variables that begin with METISFL_: these names are reserved'
+                - rule: (!has(self.env) || self.env.all(x, !has(x.value) || !has(x.valueFrom)))
+                  message: env must not set both value and valueFrom for a variable
+                - rule: (!has(self.resourceClaims) || self.resourceClaims.all(x, has(x.resourceClaimName) != has(x.resourceClaimTemplateName)))
+                  message: each of resourceClaims must set either resourceClaimTemplateName or resourceClaimName
+                - rule: (!has(self.podLabels) || self.podLabels.all(x, !x.startsWith('metisfl.dev/') && !x.startsWith('app.kubernetes.io/')))
+                  message: 'podLabels must not begin with metisfl.dev/ or app.kubernetes.io/: these labels are reserved'
+                - rule: (!has(self.podLabels) || self.podLabels.all(x, x.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                    && (!has(self.podAnnotations) || self.podAnnotations.all(x, x.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                    && (!has(self.nodeSelector) || self.nodeSelector.all(x, x.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                  message: podLabels, podAnnotations, nodeSelector must have keys such as 'team' or 'example.org/team'
               security:
                 description: 'Settings for mutual TLS, for the key that encrypts models, and for revoking a learner''s access.
                   For example: {tls: {mode: Auto}}'
@@ -3289,18 +3326,6 @@ spec:
                 && self.termination.plateau.source == ''Evaluators'') || (self.learnerGroups.exists(g, has(g.role) && g.role
                 == ''Evaluator''))'
               message: source Evaluators in termination requires a learner group with role Evaluator
-            - rule: self.learnerGroups.all(g, (has(g.external) && g.external) == has(g.maxLearners))
-              message: maxLearners is required for external learner groups, and not allowed for others
-            - rule: self.learnerGroups.all(g, !(has(g.external) && g.external) || ((!has(g.replicas) || g.replicas == 1) &&
-                !has(g.image) && !has(g.storage) && !has(g.resources) && !has(g.resourceClaims) && !has(g.env) && !has(g.envFrom)
-                && !has(g.volumes) && !has(g.volumeMounts) && !has(g.initContainers) && !has(g.nodeSelector) && !has(g.affinity)
-                && !has(g.tolerations) && !has(g.topologySpreadConstraints) && !has(g.priorityClassName) && !has(g.runtimeClassName)
-                && !has(g.schedulerName) && !has(g.securityContext) && !has(g.serviceAccountName) && !has(g.imagePullSecrets)
-                && !has(g.podLabels) && !has(g.podAnnotations)))
-              message: 'an external learner group has no pods: remove replicas, image, storage, resources, resourceClaims,
-                env, envFrom, volumes, volumeMounts, initContainers, nodeSelector, affinity, tolerations, topologySpreadConstraints,
-                priorityClassName, runtimeClassName, schedulerName, securityContext, serviceAccountName, imagePullSecrets,
-                podLabels, podAnnotations'
             - rule: '!has(self.learner) || !has(self.learner.environment) || self.learnerGroups.exists(g, has(g.external)
                 && g.external)'
               message: 'learner.environment requires an external learner group: only sites have environments, and the software
@@ -3347,28 +3372,6 @@ spec:
             - rule: '!(self.controller.expose.type in [''Ingress'', ''Gateway''] && self.security.tls.mode == ''Disabled'')'
               message: 'if controller.expose.type is Ingress or Gateway, security.tls.mode must not be Disabled: these types
                 route by the TLS server name'
-            - rule: self.learnerGroups.all(g, (!has(g.env) || g.env.all(e, !e.name.startsWith('METISFL_')))) && (!has(self.controller)
-                || (!has(self.controller.env) || self.controller.env.all(e, !e.name.startsWith('METISFL_'))))
-              message: 'env must not set variables that begin with METISFL_: these names are reserved'
-            - rule: self.learnerGroups.all(g, (!has(g.env) || g.env.all(e, !has(e.value) || !has(e.valueFrom)))) && (!has(self.controller)
-                || (!has(self.controller.env) || self.controller.env.all(e, !has(e.value) || !has(e.valueFrom))))
-              message: env must not set both value and valueFrom for a variable
-            - rule: self.learnerGroups.all(g, (!has(g.resourceClaims) || g.resourceClaims.all(c, has(c.resourceClaimName)
-                != has(c.resourceClaimTemplateName)))) && (!has(self.controller) || (!has(self.controller.resourceClaims)
-                || self.controller.resourceClaims.all(c, has(c.resourceClaimName) != has(c.resourceClaimTemplateName))))
-              message: each of resourceClaims must set either resourceClaimTemplateName or resourceClaimName
-            - rule: self.learnerGroups.all(g, (!has(g.podLabels) || g.podLabels.all(k, !k.startsWith('metisfl.dev/') && !k.startsWith('app.kubernetes.io/'))))
-                && (!has(self.controller) || (!has(self.controller.podLabels) || self.controller.podLabels.all(k, !k.startsWith('metisfl.dev/')
-                && !k.startsWith('app.kubernetes.io/'))))
-              message: 'podLabels must not begin with metisfl.dev/ or app.kubernetes.io/: these labels are reserved'
-            - rule: (self.learnerGroups.all(g, (!has(g.podLabels) || g.podLabels.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))))
-                && (!has(self.controller) || (!has(self.controller.podLabels) || self.controller.podLabels.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))))
-                && (self.learnerGroups.all(g, (!has(g.podAnnotations) || g.podAnnotations.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))))
-                && (!has(self.controller) || (!has(self.controller.podAnnotations) || self.controller.podAnnotations.all(k,
-                k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))))) && (self.learnerGroups.all(g,
-                (!has(g.nodeSelector) || g.nodeSelector.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))))
-                && (!has(self.controller) || (!has(self.controller.nodeSelector) || self.controller.nodeSelector.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))))
-              message: podLabels, podAnnotations, nodeSelector must have keys such as 'team' or 'example.org/team'
             - rule: '!has(self.aggregation.custom) || [self.aggregation.custom.minUpdates].all(needed, (has(self.selection.random)
                 ? double(self.selection.random.fraction) : 1.0) * double(self.learnerGroups.map(g, has(g.role) && g.role ==
                 ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum()) > double(needed

@@ -16,7 +16,8 @@ class Constraint:
     """A rule that the object at `path` must satisfy, with the message for a violation.
 
     `holds` checks the object as plain JSON with defaults, and `cel` is the same condition for Kubernetes. An empty
-    `cel` means that the API server enforces the constraint in another way.
+    `cel` means that the API server enforces the constraint in another way. If a part of the path ends with [], it is a
+    list, and the rule applies to each item, so that an error names the item.
     """
 
     path: tuple[str, ...]

@@ -1,5 +1,7 @@
 """All constraints across fields, collected from the modules for the parts of `spec`."""
 
+from collections.abc import Iterator
+
 from metisfl.spec import (
     aggregation,
     aggregators,
@@ -28,7 +30,7 @@ from metisfl.spec import (
     training,
     transport,
 )
-from metisfl.spec.conditions import Json, value_at
+from metisfl.spec.conditions import Json
 from metisfl.spec.constraint import BrokenConstraintsError, Constraint
 
 # Kubernetes adds a suffix of 11 characters to a StatefulSet's name in a label, and labels have at most 63 characters.
@@ -84,9 +86,23 @@ def check(federation: Json, constraints: tuple[Constraint, ...] = CONSTRAINTS) -
     """Raise BrokenConstraintsError if a constraint is broken. `federation`: plain JSON with defaults."""
     problems = []
     for rule in constraints:
-        target = value_at(federation, rule.path)
-        if target is not None and not rule.holds(target):
-            where = ".".join(rule.path)
-            problems.append(f"{where}: {rule.message}" if where else rule.message)
+        for where, target in _objects_at(federation, rule.path):
+            if not rule.holds(target):
+                problems.append(f"{where}: {rule.message}" if where else rule.message)
     if problems:
         raise BrokenConstraintsError(problems)
+
+
+def _objects_at(document: Json, path: tuple[str, ...], where: str = "") -> Iterator[tuple[str, Json]]:
+    """Yield the objects at a constraint's path that are set, each after its place, such as `spec.learnerGroups[1]`."""
+    if not path:
+        yield where, document
+        return
+
+    key, rest = path[0].removesuffix("[]"), path[1:]
+    where = f"{where}.{key}" if where else key
+    if path[0].endswith("[]"):
+        for index, item in enumerate(document.get(key, ())):
+            yield from _objects_at(item, rest, f"{where}[{index}]")
+    elif document.get(key) is not None:
+        yield from _objects_at(document[key], rest, where)

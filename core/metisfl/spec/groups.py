@@ -188,17 +188,8 @@ def _min_learners_can_be_reached(spec: Json) -> bool:
     return wanted is None or wanted <= _member_count(spec)
 
 
-def _external_groups_are_bounded(spec: Json) -> bool:
-    """Return whether all external groups, and no others, set `maxLearners`."""
-    return all(group.get("external", False) == ("maxLearners" in group) for group in spec["learnerGroups"])
-
-
-def _external_groups_have_no_pods(spec: Json) -> bool:
-    for group in spec["learnerGroups"]:
-        has_pod_fields = any(group.get(field) for field in _POD_FIELDS)
-        if group.get("external", False) and (group.get("replicas", 1) != 1 or has_pod_fields):
-            return False
-    return True
+def _describes_pods(group: Json) -> bool:
+    return group.get("replicas", 1) != 1 or any(group.get(field) for field in _POD_FIELDS)
 
 
 def _environment_has_sites(spec: Json) -> bool:
@@ -225,7 +216,13 @@ SIZE = f"{_EVALUATES} ? 0 : {_ANY_SIZE}"
 SUM_OF_SIZES = f"self.learnerGroups.map(g, {SIZE}).sum()"
 ONLY_EVALUATORS = f"self.learnerGroups.all(g, {_EVALUATES})"
 _MEMBERS = f"({ONLY_EVALUATORS} ? self.learnerGroups.map(g, {_ANY_SIZE}).sum() : {SUM_OF_SIZES})"
-_NO_POD_FIELDS = " && ".join(f"!has(g.{field})" for field in _POD_FIELDS)
+
+_EACH_GROUP = ("spec", "learnerGroups[]")
+_IS_EXTERNAL = equals("external", True)
+_DESCRIBES_PODS = twins(
+    _describes_pods,
+    " || ".join(["(has(self.replicas) && self.replicas != 1)", *(f"has(self.{field})" for field in _POD_FIELDS)]),
+)
 
 _TARGET_BY_EVALUATORS = equals("termination.targetMetric.source", MetricSource.EVALUATORS)
 _PLATEAU_BY_EVALUATORS = equals("termination.plateau.source", MetricSource.EVALUATORS)
@@ -271,17 +268,15 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         (_TARGET_BY_EVALUATORS | _PLATEAU_BY_EVALUATORS).implies(HAS_EVALUATORS),
         "source Evaluators in termination requires a learner group with role Evaluator",
     ),
-    Constraint(
-        path=("spec",),
-        message="maxLearners is required for external learner groups, and not allowed for others",
-        holds=_external_groups_are_bounded,
-        cel=f"self.learnerGroups.all(g, ({_EXTERNAL}) == has(g.maxLearners))",
+    require(
+        _IS_EXTERNAL.exactly_if(has("maxLearners")),
+        "maxLearners is required for external learner groups, and not allowed for others",
+        path=_EACH_GROUP,
     ),
-    Constraint(
-        path=("spec",),
-        message="an external learner group has no pods: remove replicas, " + ", ".join(_POD_FIELDS),
-        holds=_external_groups_have_no_pods,
-        cel=f"self.learnerGroups.all(g, !({_EXTERNAL}) || ((!has(g.replicas) || g.replicas == 1) && {_NO_POD_FIELDS}))",
+    require(
+        _IS_EXTERNAL.implies(~_DESCRIBES_PODS),
+        "an external learner group has no pods: remove replicas, " + ", ".join(_POD_FIELDS),
+        path=_EACH_GROUP,
     ),
     Constraint(
         path=("spec",),

@@ -133,100 +133,85 @@ def pods_of(spec: Json) -> list[Json]:
     return [*spec["learnerGroups"], spec.get("controller", {})]
 
 
-def _variables(spec: Json) -> list[Json]:
-    return [variable for pod in pods_of(spec) for variable in pod.get("env", ())]
+def _no_reserved_variables(pod: Json) -> bool:
+    return not any(variable["name"].startswith(PREFIX) for variable in pod.get("env", ()))
 
 
-def _no_reserved_variables(spec: Json) -> bool:
-    return not any(variable["name"].startswith(PREFIX) for variable in _variables(spec))
+def _no_reserved_labels(pod: Json) -> bool:
+    return not any(key.startswith(OWN_LABELS) for key in pod.get("podLabels", ()))
 
 
-def _no_reserved_labels(spec: Json) -> bool:
-    return not any(key.startswith(OWN_LABELS) for pod in pods_of(spec) for key in pod.get("podLabels", ()))
+def _label_keys_are_valid(pod: Json) -> bool:
+    return all(re.match(LABEL_KEY_PATTERN, key) for field in KEYED for key in pod.get(field, ()))
 
 
-def _label_keys_are_valid(spec: Json) -> bool:
-    keys = [key for pod in pods_of(spec) for field in KEYED for key in pod.get(field, ())]
-    return all(re.match(LABEL_KEY_PATTERN, key) for key in keys)
+def _one_value_each(pod: Json) -> bool:
+    return not any("value" in variable and "valueFrom" in variable for variable in pod.get("env", ()))
 
 
-def _one_value_each(spec: Json) -> bool:
-    return not any("value" in variable and "valueFrom" in variable for variable in _variables(spec))
-
-
-def _one_source_each(spec: Json) -> bool:
-    claims = [claim for pod in pods_of(spec) for claim in pod.get("resourceClaims", ())]
+def _one_source_each(pod: Json) -> bool:
+    claims = pod.get("resourceClaims", ())
     return all(("resourceClaimName" in claim) != ("resourceClaimTemplateName" in claim) for claim in claims)
 
 
-def _names_differ(field: str, spec: Json) -> bool:
-    for pod in pods_of(spec):
-        names = [item["name"] for item in pod.get(field, ())]
-        if len(names) != len(set(names)):
-            return False
-    return True
+def _names_differ(field: str, pod: Json) -> bool:
+    names = [item["name"] for item in pod.get(field, ())]
+    return len(names) == len(set(names))
 
 
-def _for_all_pods(field: str, holds: str) -> str:
-    """Return a CEL rule that checks `field` in every learner group and in the controller, wherever it is set.
-
-    `holds` is the condition, with `{}` in place of the field's path.
-    """
-
-    def rule(owner: str) -> str:
-        path = f"{owner}.{field}"
-        return f"(!has({path}) || {holds.format(path)})"
-
-    return f"self.learnerGroups.all(g, {rule('g')}) && (!has(self.controller) || {rule('self.controller')})"
+def _for_each(field: str, condition: str) -> str:
+    """Return the CEL rule that each item or key `x` of an optional field meets the condition."""
+    return f"(!has(self.{field}) || self.{field}.all(x, {condition}))"
 
 
-# A schema cannot describe keys.
-_KEYS_MATCH = "{}.all(k, k.matches('" + LABEL_KEY_PATTERN.replace("{", "{{").replace("}", "}}") + "'))"
-
-CONSTRAINTS: tuple[Constraint, ...] = (
-    Constraint(
-        path=("spec",),
-        message=f"env must not set variables that begin with {PREFIX}: these names are reserved",
-        holds=_no_reserved_variables,
-        cel=_for_all_pods("env", f"{{}}.all(e, !e.name.startsWith('{PREFIX}'))"),
-    ),
-    Constraint(
-        path=("spec",),
-        message="env must not set both value and valueFrom for a variable",
-        holds=_one_value_each,
-        cel=_for_all_pods("env", "{}.all(e, !has(e.value) || !has(e.valueFrom))"),
-    ),
-    Constraint(
-        path=("spec",),
-        message="env must not set a variable twice",
-        holds=partial(_names_differ, "env"),
-        # The API server refuses duplicates itself: the list's type is map, keyed by name.
-        cel="",
-    ),
-    Constraint(
-        path=("spec",),
-        message="each of resourceClaims must set either resourceClaimTemplateName or resourceClaimName",
-        holds=_one_source_each,
-        cel=_for_all_pods("resourceClaims", "{}.all(c, has(c.resourceClaimName) != has(c.resourceClaimTemplateName))"),
-    ),
-    Constraint(
-        path=("spec",),
-        message="resourceClaims must not have a name twice",
-        holds=partial(_names_differ, "resourceClaims"),
-        cel="",
-    ),
-    Constraint(
-        path=("spec",),
-        message=f"podLabels must not begin with {' or '.join(OWN_LABELS)}: these labels are reserved",
-        holds=_no_reserved_labels,
-        cel=_for_all_pods(
-            "podLabels", "{}.all(k, " + " && ".join(f"!k.startsWith('{prefix}')" for prefix in OWN_LABELS) + ")"
+def _constraints(path: tuple[str, ...]) -> tuple[Constraint, ...]:
+    """Return the constraints on the pod settings at `path`."""
+    return (
+        Constraint(
+            path,
+            message=f"env must not set variables that begin with {PREFIX}: these names are reserved",
+            holds=_no_reserved_variables,
+            cel=_for_each("env", f"!x.name.startsWith('{PREFIX}')"),
         ),
-    ),
-    Constraint(
-        path=("spec",),
-        message=f"{', '.join(KEYED)} must have keys such as 'team' or 'example.org/team'",
-        holds=_label_keys_are_valid,
-        cel=" && ".join(f"({_for_all_pods(field, _KEYS_MATCH)})" for field in KEYED),
-    ),
-)
+        Constraint(
+            path,
+            message="env must not set both value and valueFrom for a variable",
+            holds=_one_value_each,
+            cel=_for_each("env", "!has(x.value) || !has(x.valueFrom)"),
+        ),
+        Constraint(
+            path,
+            message="env must not set a variable twice",
+            holds=partial(_names_differ, "env"),
+            # The API server refuses duplicates itself: the list's type is map, keyed by name.
+            cel="",
+        ),
+        Constraint(
+            path,
+            message="each of resourceClaims must set either resourceClaimTemplateName or resourceClaimName",
+            holds=_one_source_each,
+            cel=_for_each("resourceClaims", "has(x.resourceClaimName) != has(x.resourceClaimTemplateName)"),
+        ),
+        Constraint(
+            path,
+            message="resourceClaims must not have a name twice",
+            holds=partial(_names_differ, "resourceClaims"),
+            cel="",
+        ),
+        Constraint(
+            path,
+            message=f"podLabels must not begin with {' or '.join(OWN_LABELS)}: these labels are reserved",
+            holds=_no_reserved_labels,
+            cel=_for_each("podLabels", " && ".join(f"!x.startsWith('{prefix}')" for prefix in OWN_LABELS)),
+        ),
+        Constraint(
+            path,
+            message=f"{', '.join(KEYED)} must have keys such as 'team' or 'example.org/team'",
+            holds=_label_keys_are_valid,
+            # A schema cannot describe keys.
+            cel=" && ".join(_for_each(field, f"x.matches('{LABEL_KEY_PATTERN}')") for field in KEYED),
+        ),
+    )
+
+
+CONSTRAINTS = (*_constraints(("spec", "learnerGroups[]")), *_constraints(("spec", "controller")))

@@ -94,7 +94,9 @@ def _add_rules(root: Schema) -> None:
     for rule in (*CONSTRAINTS, *CLUSTER_CONSTRAINTS):
         place = FieldPath("", root, Federation)
         for key in rule.path:
-            place = place.child(key)
+            place = place.child(key.removesuffix("[]"))
+            if key.endswith("[]"):
+                place = replace(place, schema=place.schema["items"])
         cel = rule.cel if isinstance(rule.cel, str) else rule.cel(replace(place, name="self"))
         if cel:
             _add_rule(root, rule.path, cel, rule.message)

@@ -282,6 +282,24 @@ def test_the_server_refuses(judging_server: Any, path: str, value: Any) -> None:
     assert refusal(judging_server, changed(path, value))
 
 
+@pytest.mark.parametrize(
+    ("path", "value", "place"),
+    [
+        ("learnerGroups.1.resourceClaims", [{"name": "gpu"}], "spec.learnerGroups[1]"),
+        ("learnerGroups.0.podLabels", {"metisfl.dev/group": "b"}, "spec.learnerGroups[0]"),
+        ("learnerGroups.1.maxLearners", 2, "spec.learnerGroups[1]"),
+        ("learnerGroups", [{"name": "a"}, {**OUTSIDE, "storage": {}}], "spec.learnerGroups[1]"),
+        ("controller.resourceClaims", [{"name": "gpu"}], "spec.controller"),
+    ],
+)
+def test_both_say_which_group_breaks_a_rule(judging_server: Any, path: str, value: Any, place: str) -> None:
+    with pytest.raises(SpecError) as raised:
+        parse_federation(changed(path, value))
+    (problem,) = raised.value.problems
+    assert problem.startswith(f"{place}: ")
+    assert f"{place}: " in refusal(judging_server, changed(path, value))
+
+
 @pytest.fixture(scope="module")
 def stored(judging_server: Any) -> Any:
     """BASE as a server holds it, defaults and all."""
