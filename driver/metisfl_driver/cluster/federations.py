@@ -213,8 +213,24 @@ def _read_error(error: RefusedError, cluster: Cluster, name: str) -> ClusterErro
     if error.code == 404 and not error.by_api_server:
         return _not_installed(cluster)
     if error.code == 404:
-        return ClusterError(f"there is no Federation '{name}' in {cluster.location}; choose another namespace with -n")
+        advice = "choose another namespace with -n"
+        claim = controller_name(name)
+        if _is_kept(cluster, claim):
+            advice = (
+                "its volume was kept, so to fetch its models or to continue, create it again with "
+                f"spec.controller.storage.existingClaim: {claim}"
+            )
+        return ClusterError(f"there is no Federation '{name}' in {cluster.location}; {advice}")
     return ClusterError(f"Federation '{name}' in {cluster.location} cannot be read: {error}")
+
+
+def _is_kept(cluster: Cluster, claim: str) -> bool:
+    """Return whether a volume claim exists, and is not about to be deleted. False if it cannot be read."""
+    try:
+        meta = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/persistentvolumeclaims/{claim}")["metadata"]
+    except RefusedError:
+        return False
+    return not meta.get("ownerReferences") and "deletionTimestamp" not in meta
 
 
 def _not_installed(cluster: Cluster) -> ClusterError:

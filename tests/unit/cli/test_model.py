@@ -1,5 +1,6 @@
 """`metisfl model get` against an API server that answers as Kubernetes does."""
 
+import json
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -101,6 +102,27 @@ def test_what_is_wrong_is_told_in_one_sentence(
     result = get()
     assert result.exit_code == 1
     assert expected in result.output
+
+
+@pytest.mark.parametrize(
+    ("metadata", "advice"),
+    [
+        ({}, "create it again with spec.controller.storage.existingClaim: digits-controller"),
+        ({"ownerReferences": [{"kind": "Federation"}]}, "choose another namespace"),
+        ({"deletionTimestamp": "2026-01-01T00:00:00Z"}, "choose another namespace"),
+    ],
+)
+def test_the_kept_volume_of_a_deleted_federation_is_named(
+    server: ApiServer, get: Callable[..., Result], metadata: dict[str, object], advice: str
+) -> None:
+    claim = 200, {"Content-Type": "application/json"}, json.dumps({"metadata": metadata}).encode()
+    server.answers = {
+        OBJECT.format("lab"): NOT_FOUND,
+        "/api/v1/namespaces/lab/persistentvolumeclaims/digits-controller": claim,
+    }
+    result = get()
+    assert result.exit_code == 1
+    assert advice in result.output
 
 
 EXPIRED = federation(Complete=("True", "MaxRoundsReached", ""), ControllerAvailable=("False", "Expired", ""))
