@@ -102,14 +102,18 @@ def images(cluster: Cluster, shared: Shared, pytestconfig: pytest.Config) -> Map
 
 @pytest.fixture
 def last_release(cluster: Cluster, pytestconfig: pytest.Config, tmp_path: Path) -> tuple[Path, Mapping[str, str]]:
-    """The chart of the last release, and the names of its images by role, which are built from its commit."""
+    """The chart of the last release, and the names of its images by role, which are built from its commit.
+
+    The learner's image has no PyTorch, whose gigabytes would be installed again if any dependency has changed since.
+    """
     if os.environ.get("METISFL_TEST_IMAGES"):
         pytest.skip("the images of the last release cannot be loaded into this cluster")
     files = subprocess.check_output(["git", "archive", COMMITS[LAST]], cwd=ROOT)
     with tarfile.open(fileobj=io.BytesIO(files)) as archive:
         archive.extractall(tmp_path / LAST, filter="data")
     script = str(tmp_path / LAST / "hack" / "images")
-    names = _run_visibly(pytestconfig, script, f"--tag={LAST}", *_image_options(cluster), timeout=IMAGE_SECONDS)
+    options = [f"--tag={LAST}", "--build-arg=FRAMEWORK=controller", *_image_options(cluster)]
+    names = _run_visibly(pytestconfig, script, *options, timeout=IMAGE_SECONDS)
     return tmp_path / LAST / "charts" / "metisfl", dict(zip(ROLES, names.split(), strict=True))
 
 
