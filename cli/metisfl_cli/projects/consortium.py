@@ -13,7 +13,6 @@ from metisfl.spec import FederationFile, SpecError
 from metisfl.spec.table import ColumnType
 from metisfl.text import listed, plural
 from metisfl_cli.projects.copies import with_rule_from_declaration
-from metisfl_cli.projects.declared_tables import GROUPS, STEPS, for_declared_table
 from metisfl_cli.projects.described_sites import DescribedSite, all_names, read_sites
 from metisfl_cli.projects.described_table import (
     Facts,
@@ -30,7 +29,7 @@ from metisfl_cli.projects.private import Privacy
 from metisfl_cli.projects.private_tables import declare_in_form
 from metisfl_cli.projects.site_tables import CONTRIBUTORS, SiteTables, chosen_types
 from metisfl_cli.projects.tables import Choices, check_draft, quoted, show_note
-from metisfl_cli.projects.template import DEFAULT_NAME, TASKS, Template
+from metisfl_cli.projects.template import DEFAULT_NAME, GROUPS, STEPS, TASKS, Template, for_declared_table
 from metisfl_site.offers.format.statement import PREFIX
 
 _DIVISION = Division(learners=1, held_out=0.2, min_count=MIN_COUNT)

@@ -5,10 +5,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import zip_longest
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from metisfl.display.formatting import printable
 from metisfl.host.extras import TABLES
 from metisfl.text import SITE_LABEL, listed
 from metisfl_cli.extras import require
@@ -26,6 +27,9 @@ from metisfl_cli.projects.private import NEEDS_PRETRAINED, Privacy, declared_cla
 from metisfl_cli.projects.tables import Choices, quoted, table_yaml
 from metisfl_cli.projects.texts import asking_for_person, with_encoder, with_hashed_words
 
+if TYPE_CHECKING:
+    from metisfl_cli.projects.site_tables import SiteTables
+
 FRAMEWORKS = ("jax", "keras", "script", "sklearn", "torch", "transformers")
 TASKS = {"classification": "Category", "regression": "Number"}
 """The type of the target column for each task."""
@@ -35,7 +39,8 @@ DEFAULT_NAME = "my-federation"
 
 _TEMPLATES = Path(__file__).parent.parent / "templates"
 _EXPORT_RESULT = "metisfl model export trained"
-_GROUPS = "learnerGroups: GROUPS"
+GROUPS = "learnerGroups: GROUPS"
+STEPS = "    gradientSteps: STEPS\n"
 _DIVIDING_LEARNERS = 3
 _LEAST_BATCHES = 8
 _MANY_ROWS = 5000
@@ -159,18 +164,18 @@ def for_conversations(files: Sequence[Path], source: str, person: str | None, *,
     common = first if all(persons.get(file) == first for file in files) else None
     own = {file: {"person": key} for file, key in persons.items() if key != common}
     replacements = with_language_model(files, source, persons, common, learners)
-    groups = _group_replacements(files, files, {}, own)[_GROUPS]
+    groups = _group_replacements(files, files, {}, own)[GROUPS]
     if len(files) == 1:
         groups += f"\n      parameters: {quoted({'data': str(files[0])})}"
     commands = ("metisfl predict trained PROMPTS.txt", "metisfl evaluate trained CONVERSATIONS.jsonl", _EXPORT_RESULT)
-    return Template("chat", "transformers", ("torch",), {**replacements, _GROUPS: groups}, commands)
+    return Template("chat", "transformers", ("torch",), {**replacements, GROUPS: groups}, commands)
 
 
 def _with_privacy(template: Template, settings: Mapping[str, str]) -> Template:
     """Return the template with the federation.yaml for differential privacy, for which `settings` are replacements."""
     storage = "      storage: {}  # It keeps the spent budget in a cluster. Remove it for an external site."
-    groups = re.sub("(?m)^    - name: .*", rf"\g<0>\n{storage}", template.replacements[_GROUPS])
-    replacements = {**template.replacements, **settings, _GROUPS: groups}
+    groups = re.sub("(?m)^    - name: .*", rf"\g<0>\n{storage}", template.replacements[GROUPS])
+    replacements = {**template.replacements, **settings, GROUPS: groups}
     files = (*template.shared_files, "private/federation.yaml")
     return replace(template, replacements=replacements, shared_files=files, is_private=True)
 
@@ -209,33 +214,48 @@ def for_table(
     else:
         choices = choices._replace(needs_texts=bool(encoder), needs_bounds=bool(privacy))
         sites = draft_for_sites(files, target, target_type, parameters, learners, choices)
-    drafted, own_parameters, rows, division, is_never_negative, time_split, evaluators, all_texts = sites
+
+    # An empty list of markers only answers a question of this command, and a site's policy would refuse it.
+    parameters = {key: value for key, value in parameters.items() if value or not key.startswith("table.missing.")}
+    own = {file: file_parameters[file] | sites.parameters.get(file, {}) for file in files}
+    groups = _group_replacements(files, files, parameters, own, sites.division.learners, sites.evaluators)
+    return for_declared_table(sites, groups, choices, encoder, privacy, is_task_chosen=bool(task or form))
+
+
+def for_declared_table(
+    sites: SiteTables,
+    groups: Mapping[str, str],
+    choices: Choices,
+    encoder: str | None,
+    privacy: Privacy | None,
+    *,
+    is_task_chosen: bool,
+) -> Template:
+    """Return the template that suits a table. `groups` has the replacements that say who has which data."""
+    drafted, rows, division = sites.table, sites.rows, sites.division
     columns = {column["name"]: column for column in drafted["columns"]}
     has_texts = any(column["type"] == "Text" for column in columns.values())
     if encoder and not has_texts:
         raise click.UsageError("--pretrained needs a folder of images in --data, or a column of texts in --text")
     if privacy and has_texts and not encoder:
         raise click.UsageError(NEEDS_PRETRAINED)
-    if has_texts and not (choices.person or choices.no_person or form):
+    if has_texts and not (choices.person or choices.no_person or (privacy and privacy.form)):
         raise click.UsageError(asking_for_person(drafted.get("person")))
-    _show_task(columns[drafted["target"]], is_chosen=bool(task or form))
-    if time_split:
-        click.echo(time_split)
+    _show_task(columns[drafted["target"]], is_chosen=is_task_chosen)
+    if sites.time_split:
+        click.echo(sites.time_split)
 
-    rows_per_learner = sum(rows) // (len(files) * division.learners)
+    rows_per_learner = sum(rows) // (len(rows) * division.learners)
     commands = ("metisfl predict trained TABLE -o predictions.csv", "metisfl evaluate trained TABLE", _EXPORT_RESULT)
-    # An empty list of markers only answers a question of this command, and a site's policy would refuse it.
-    parameters = {key: value for key, value in parameters.items() if value or not key.startswith("table.missing.")}
-    own_parameters = {file: file_parameters[file] | own_parameters.get(file, {}) for file in files}
     with_data = {
         "held_out=0.2": f"held_out={division.held_out}",
-        "NEVER_NEGATIVE = False": f"NEVER_NEGATIVE = {is_never_negative}",
-        **_group_replacements(files, files, parameters, own_parameters, division.learners, evaluators),
+        "NEVER_NEGATIVE = False": f"NEVER_NEGATIVE = {sites.is_never_negative}",
+        **groups,
     }
     if privacy:
         drafted = {**drafted, "statistics": "Private"}
         if encoder:
-            template = _for_texts(drafted, all_texts, encoder, rows_per_learner, with_data, commands)
+            template = _for_texts(drafted, sites, encoder, rows_per_learner, with_data, commands)
         else:
             of_table = {"  table: TABLE": table_yaml(drafted), **with_data}
             template = Template("private", "torch", ("torch",), of_table, commands, shared_files=("table/predict.py",))
@@ -250,8 +270,8 @@ def for_table(
         column["type"] == "Number" and name != drafted["target"] for name, column in columns.items()
     ):
         drafted = {**drafted, "missingIndicators": True}
-    if all_texts:
-        return _for_texts(drafted, all_texts, encoder, rows_per_learner, with_data, commands)
+    if has_texts:
+        return _for_texts(drafted, sites, encoder, rows_per_learner, with_data, commands)
 
     inputs = sum(len(column.get("names", [name])) for name, column in columns.items()) - 1
     is_linear = "values" in columns[drafted["target"]] and inputs > max(_MANY_INPUTS, sum(rows))
@@ -263,7 +283,7 @@ def for_table(
         "  table: TABLE": table_yaml(drafted),
         "EPOCHS": "1" if rows_per_learner >= _MANY_ROWS else "2",
         "BATCH_SIZE": str(_batch_size(rows_per_learner)),
-        "    gradientSteps: STEPS\n": steps,
+        STEPS: steps,
         "LINEAR_CLASSIFIER = False": f"LINEAR_CLASSIFIER = {is_linear}",
         **with_data,
     }
@@ -274,20 +294,20 @@ def for_table(
 
 def _for_texts(
     drafted: Mapping[str, Any],
-    texts: Sequence[str],
+    sites: SiteTables,
     encoder: str | None,
     rows_per_learner: int,
     with_data: Mapping[str, str],
     commands: tuple[str, ...],
 ) -> Template:
-    """Return the template for a table with `texts`. `with_data` has the replacements that say which rows are used."""
+    """Return the template for a table with texts. `with_data` has the replacements that say which rows are used."""
     shared_files: tuple[str, ...] = ("table/predict.py",)
     binary_files = {}
     if encoder:
-        replacements, binary_files[WEIGHTS_FILE] = with_encoder(drafted, texts, encoder)
+        replacements, binary_files[WEIGHTS_FILE] = with_encoder(drafted, sites.texts, encoder)
         shared_files += ("text/learner.py", "pretrained/requirements.txt")
     else:
-        replacements = with_hashed_words(drafted, len(texts), rows_per_learner)
+        replacements = with_hashed_words(drafted, sum(sites.rows), rows_per_learner)
     return Template(
         folder="encoder" if encoder else "text",
         extra="transformers" if encoder else "torch",
@@ -317,9 +337,9 @@ def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
         could_be_amounts = len(classes) > 2 and all(value.lstrip("-").isdecimal() for value in classes)
         if could_be_amounts and not is_chosen:
             line += "; if its values are amounts, use --task regression"
-        click.echo(f"{line}\nclasses: {listed(classes)}")
+        click.echo(f"{line}\nclasses: {printable(listed(classes))}")
         if len(classes) == 2:
-            click.echo(f"recall, precision and thresholds refer to the second class, '{classes[1]}'")
+            click.echo(printable(f"recall, precision and thresholds refer to the second class, '{classes[1]}'"))
     else:
         line = f"task: regression, which predicts '{target['name']}' as a number"
         if not is_chosen:
@@ -359,5 +379,5 @@ def _group_replacements(
                 group_lines.append("      role: Evaluator")
     return {
         "PARAMETERS": quoted(common_parameters),
-        _GROUPS: "\n".join(["learnerGroups:", *group_lines]),
+        GROUPS: "\n".join(["learnerGroups:", *group_lines]),
     }
