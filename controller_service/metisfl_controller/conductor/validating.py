@@ -98,7 +98,10 @@ class _Validation:
         """Return the total without subgroups. Raises NoTotalError."""
         if not self.parts.offer.shapes:
             sites = listed(self.parts.lacking, 3) or "a site"
-            needed = "an external site needs a policy with `intervals: true`, and `calibration` in `maskedMetrics`"
+            needed = (
+                "an external site needs a policy with `intervals: true`, and `calibration` in `maskedMetrics`; "
+                "if its policy lists `metrics`, the site's log names those that it must also allow"
+            )
             raise NoTotalError(f"{sites} offered no sums, or those of another model; {needed}")
         if self.parts.keeping and self.source is MetricSource.EVALUATORS:
             raise NoTotalError("evaluators have no masks, and not all sites allow metricDetails")

@@ -148,7 +148,8 @@ function showFigures(state) {
   const metric = (label, { value, error, version, pooled, tokens, lower, upper }, coverage = "") => {
     const text = (each) => supported(each, { lower, upper });
     const interval = lower === undefined ? "" : `, 95 % CI ${text(lower)} to ${text(upper)}`;
-    return { label, value: `${text(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : `mean over ${tokens ? "tokens" : "sites"}`}${interval}${coverage}` };
+    const noise = error ? ", ± is the standard error of the privacy noise" : "";
+    return { label, value: `${text(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : `mean over ${tokens ? "tokens" : "sites"}`}${interval}${coverage}${noise}` };
   };
   const coverage = new Coverage(state);
   const figures = [
