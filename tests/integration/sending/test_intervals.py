@@ -263,7 +263,7 @@ class Precise(Hospital):
 
 
 async def test_a_masked_total_resolves_narrow_risks_and_no_metric_gives_its_hidden_cell(tmp_path):
-    result = await result_of(tmp_path, [with_policy(**PERMITTED)] * 3, MASKS, learner=Precise)
+    result = await result_of(tmp_path, [with_policy(**PERMITTED, fineScores=True)] * 3, MASKS, learner=Precise)
     rows = pd.concat([Hospital.held_out[site] for site in range(3)])
     values = {metric["name"]: metric["value"] for metric in result["metrics"]}
     assert values.pop("auc") == pytest.approx(oracle.roc_auc_score(rows.ill, rows.x), abs=2e-3)
