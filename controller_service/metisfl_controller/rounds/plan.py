@@ -11,6 +11,7 @@ from functools import cached_property
 from metisfl.faults import Fault
 from metisfl.local_baseline import Criterion
 from metisfl.secure_aggregation.roster import alias_of
+from metisfl.sites.language_models import has_language_model
 from metisfl.spec import FederationSpec
 from metisfl.spec.best import baseline_criterion
 from metisfl.spec.gradient_steps import LEAST_STEPS, planned_steps, steps_of
@@ -134,6 +135,10 @@ class Plan:
     required_metrics: Mapping[MetricSource, Mapping[str, str]] = field(default_factory=dict)
     """The metrics that each source must report, by the path of the setting that depends on them."""
 
+    stops_without_metrics: bool = False
+    """Whether the run fails if no learner sends any metric. Without a best version, a language model would go on to
+    learn its training texts by heart."""
+
     accept: frozenset[Fault] = frozenset()
 
     on_request: bool = False
@@ -243,6 +248,7 @@ class Plan:
             evaluator_wait=spec.evaluation.evaluator_wait_seconds,
             criteria=spec.criteria(MetricSource.LEARNERS),
             required_metrics={source: spec.criteria(source) for source in MetricSource if shows_metrics},
+            stops_without_metrics=shows_metrics and has_language_model(spec.learner.parameters),
             accept=frozenset(spec.accept or ()),
             masks_metrics=spec.masks_metrics,
             voted_on=baseline_criterion(spec.best) if spec.masks_metrics and learners_choose else None,

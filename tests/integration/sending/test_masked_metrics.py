@@ -1,5 +1,6 @@
 """Masked metrics, with a real controller and real sessions in this process."""
 
+import asyncio
 import math
 
 import numpy as np
@@ -10,9 +11,11 @@ from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_learner import Evaluation
 from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.metric_totals import MetricTotals
+from tests.support.controller_rest import plain_client
+from tests.support.in_process import controller, federation, learn
 from tests.support.masked_runs import ALLOWING, BY_LOSS, MASKED, Steepening, held_out, loss, run, warnings_of
 from tests.support.masking_sessions import identities
-from tests.support.site_policies import entries
+from tests.support.site_policies import entries, policy
 
 
 async def test_totals_choose_the_best_version_and_end_the_run_and_no_value_of_a_site_arrives(tmp_path, monkeypatch):
@@ -60,6 +63,30 @@ async def test_a_run_without_metrics_names_the_criterion_that_cannot_work(tmp_pa
     )
     assert not metrics
     assert "evaluation.best cannot work" in warnings_of(status)["NoMetrics", ""]
+
+
+@pytest.mark.parametrize(
+    ("last_policy", "accept", "ending"),
+    [
+        ({"metrics": []}, [], ("Failed", "TerminationMetricMissing")),
+        ({"metrics": []}, ["TerminationMetricMissing"], ("Complete", "MaxRoundsReached")),
+        ({}, [], ("Complete", "MaxRoundsReached")),
+    ],
+)
+async def test_a_language_model_stops_early_only_if_no_site_sends_its_loss(tmp_path, last_policy, accept, ending):
+    learner = {"entrypoint": "any:Class", "parameters": {"base": "tiny", "checksum": "0", "maxLength": "64"}}
+    document = federation(2, 3, learner=learner, evaluation={"best": BY_LOSS}, accept=accept)
+    async with controller(tmp_path, document) as addresses:
+        async with asyncio.TaskGroup() as group:
+            for site, fields in enumerate([{"metrics": []}, last_policy]):
+                gate = policy(tmp_path / str(site), **fields)
+                group.create_task(learn(addresses["grpc"], site, Steepening, tmp_path, gate=gate))
+        async with plain_client(trust_env=False) as client:
+            status = (await client.get(f"http://{addresses['http']}/v1/federation")).json()
+    assert (status["state"], status["reason"]) == ending
+    if status["state"] == "Failed":
+        assert status["committedRounds"] <= 1
+        assert "set privacy.secureAggregation.metrics to Masked" in status["message"]
 
 
 async def test_a_site_that_refuses_a_total_is_named_and_the_run_goes_on(tmp_path, monkeypatch):

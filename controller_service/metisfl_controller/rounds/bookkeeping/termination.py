@@ -7,6 +7,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.faults import Fault, check
 from metisfl.metrics.bounds import Reading, bounded_names
 from metisfl.metrics.pooled import CELL_METRICS
+from metisfl.sites.floors import MIN_EXAMPLES
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 from metisfl_controller.rounds.plan import Plan
@@ -123,8 +124,8 @@ class Termination:
         if not self._record(observed):
             return None
         missing = self._missing_metric(observed)
-        if stop := check(Fault.TERMINATION_METRIC_MISSING, missing, self._plan.accept):
-            return Conclusion(RunReason.TERMINATION_METRIC_MISSING, stop.message, complete=False, fault=stop.fault)
+        if failure := self._unless_accepted(missing):
+            return failure
         self.accepted_missing_metric = missing
         conclusions = [
             self._judge(watch, observed.version)
@@ -132,6 +133,12 @@ class Termination:
             if watch.source is observed.source and observed.reading(watch.metric)
         ]
         return next(filter(None, conclusions), None)
+
+    def _unless_accepted(self, problem: str) -> Conclusion | None:
+        """Return the failure for a problem with a required metric, if there is one and the spec does not accept it."""
+        if stop := check(Fault.TERMINATION_METRIC_MISSING, problem, self._plan.accept):
+            return Conclusion(RunReason.TERMINATION_METRIC_MISSING, stop.message, complete=False, fault=stop.fault)
+        return None
 
     def _missing_metric(self, observed: Observed) -> str:
         """Describe a required metric that a trained version lacks, and all earlier ones. Empty if there is none."""
@@ -191,10 +198,18 @@ class Termination:
             remedy = f"the policies of at least {plan.min_contributors} sites must list them in maskedMetrics"
         else:
             remedy = (
-                "if the sites' policies withhold them, set privacy.secureAggregation.metrics to Masked in a new "
-                "federation, and ask the sites to list them in maskedMetrics"
+                f"a site withholds them if it holds out fewer than {MIN_EXAMPLES} examples or persons, or if its "
+                "policy says so. To get their total, set privacy.secureAggregation.metrics to Masked in a new "
+                "federation, and ask the sites whose policies withhold them to list them in maskedMetrics"
             )
         return f"no metrics have arrived from the learners, so {effect}; {remedy}"
+
+    def by_lack_of_metrics(self, reports: Collection[EvaluationReport]) -> Conclusion | None:
+        """Return a conclusion if the run needs metrics, and these reports without any are those of all learners."""
+        plan = self._plan
+        if plan.stops_without_metrics and plan.criteria and len(reports) >= plan.expected_learners:
+            return self._unless_accepted(self.without_metrics(reports))
+        return None
 
     def _record(self, observed: Observed) -> bool:
         """Keep a version's metrics if it is newer than the previous ones of its source, and return whether it is."""

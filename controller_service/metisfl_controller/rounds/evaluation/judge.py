@@ -47,6 +47,8 @@ class EvaluationJudge:
         # Private metrics are recorded even if the noise hides all of their means.
         means = evaluation.means()
         if not means and not any(NOISY_COUNTS in report.sums for report in evaluation.reports.values()):
+            if failure := self._termination.by_lack_of_metrics(evaluation.reports.values()):
+                return failure
             if message := self._termination.without_metrics(evaluation.reports.values()):
                 self._emit(m.Warn(WarningReason.NO_METRICS, message))
             return self._termination.by_votes()
