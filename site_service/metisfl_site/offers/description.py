@@ -1,7 +1,7 @@
 """What a site tells authors of studies about itself. Its steward reads the file before sending it."""
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import islice
@@ -13,6 +13,7 @@ from pydantic import AwareDatetime, BeforeValidator, ConfigDict
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.fields import ObjectName, SpecModel
 from metisfl.wire.releases import release_refusal
+from metisfl_learner.conversations.files import ConversationError, read_conversations
 from metisfl_site.installation import ALL_MODULES, Installation
 from metisfl_site.offers import OfferError, environments, limits, settings
 from metisfl_site.offers.child import read_in_child
@@ -125,7 +126,10 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
         policy = site.spec.policy(name)
         table = None
         parameters = folder.parameters(dataset)
-        if "data" in parameters and _may_be_a_table(Path(parameters["data"])):
+        if "data" in parameters and _has_answered_conversations(Path(parameters["data"])):
+            for advice in _advice_for_conversations(policy, parameters):
+                note(f"{name}: {advice}")
+        elif "data" in parameters and _may_be_a_table(Path(parameters["data"])):
             question = {"parameters": parameters, "policy": policy.model_dump_json(by_alias=True)}
             answer = read_in_child("site_columns", question, f"data set {name} cannot be described")
             if isinstance(answer, str):
@@ -162,6 +166,26 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
         modules=" ".join(modules),
     )
     return Description(api_version=site.api_version, kind="SiteDescription", metadata=site.metadata, spec=spec)
+
+
+def _has_answered_conversations(data: Path) -> bool:
+    """Return whether the data begins with a conversation that has an answer. A table may have a column `prompt` too."""
+    try:
+        _, first = next(read_conversations(data))
+    except ConversationError, StopIteration:
+        return False
+    return bool(first.answers)
+
+
+def _advice_for_conversations(policy: PolicySpec, own_parameters: Container[str]) -> Iterator[str]:
+    """Yield what the data set lacks for a study that fine-tunes a language model."""
+    if not policy.language_models:
+        yield "to let a study fine-tune a language model on these conversations, set languageModels: true in the policy"
+    if "person" not in own_parameters and not policy.unrelated_texts:
+        yield (
+            "name the key that identifies the person of a conversation in the data set's parameter person. If the "
+            "conversations are about different persons, or about nobody, set unrelatedTexts: true in the policy instead"
+        )
 
 
 def _may_be_a_table(data: Path) -> bool:

@@ -1,5 +1,6 @@
 """A site's description, as its steward writes it and as the coordinator uses it."""
 
+import json
 import shutil
 
 import pytest
@@ -21,6 +22,27 @@ def test_a_folder_of_images_is_described_without_a_remark_and_counts_beside_an_o
     assert "lists no data set scans" in stage.send("one")
     shutil.copy(stage.root / SITE / f"{SITE}.description.yaml", stage.root / "cards")
     assert "lists no data set" not in stage.send("one")
+
+
+@pytest.mark.parametrize(
+    ("own", "policy", "advice"),
+    [
+        ({}, {}, {"languageModels", "parameter person"}),
+        ({}, {"languageModels": True, "table": {"person": "patient"}}, {"parameter person"}),
+        ({"person": "patient"}, {"languageModels": True}, set()),
+        ({}, {"languageModels": True, "unrelatedTexts": True}, set()),
+    ],
+)
+def test_conversations_get_advice_that_applies_to_them_and_no_columns(staged, own, policy, advice):
+    stage = staged()
+    records = ({"patient": n, "prompt": f"Is it {n}?", "completion": ("Surely", "Never")[n % 2]} for n in range(60))
+    (file := stage.root / "chats.jsonl").write_text("\n".join(map(json.dumps, records)))
+    dataset = {"parameters": {"data": str(file), **own}, "policy": policy}
+    stage.edit(SITE, lambda spec: spec.update(datasets={"chats": dataset}))
+
+    told = stage.command("describe")
+    assert {words for words in ("languageModels", "parameter person", "table.person") if words in told} == advice
+    assert "Surely" not in (stage.root / SITE / f"{SITE}.description.yaml").read_text()
 
 
 def described(stage, release, policy=None):
