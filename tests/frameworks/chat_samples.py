@@ -53,4 +53,4 @@ def plain_loss(model, chats):
     tokenizer.pad_token = "<end>"
     batch = tokenizer.apply_chat_template(chats, **options)
     labels = batch["input_ids"].masked_fill(batch.pop("assistant_masks") == 0, -100)
-    return float(model.eval()(batch["input_ids"], batch["attention_mask"], labels=labels).loss)
+    return float(model.eval()(batch["input_ids"], attention_mask=batch["attention_mask"], labels=labels).loss)

@@ -133,6 +133,7 @@ def test_a_run_keeps_only_adapters_and_its_result_needs_no_data():
         card = Path(name, "README.md").read_text().splitlines()
         exec("\n".join(line[4:] for line in card if line.startswith("    ") and "print" not in line), program := {})
         assert plain_loss(program["chat"].model, chats) == pytest.approx(scores["metrics"]["loss"], rel=1e-4)
+        assert program["chat"].tokenizer.name_or_path == name
 
     expected = plain_answer(exported, chat("west 1?"))
     Path("prompts.txt").write_text("west 1?\n")

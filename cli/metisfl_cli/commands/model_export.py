@@ -400,7 +400,9 @@ def _add_language_card(request: _Request, folder: Path, parameters: Mapping[str,
     if request.merge:
         lines.append(f"chat = pipeline('text-generation', {name!r})")
     else:
-        lines.append(f"chat = pipeline('text-generation', {parameters['base']!r}, revision={revision!r})")
+        # The adapter's tokenizer has a chat template even if that of the base has none.
+        arguments = f"{parameters['base']!r}, revision={revision!r}, tokenizer={name!r}"
+        lines.append(f"chat = pipeline('text-generation', {arguments})")
         lines.append(f"chat.model.load_adapter({name!r})")
     lines.append("print(chat([{'role': 'user', 'content': 'Hello'}])[0]['generated_text'][-1]['content'])")
     base = parameters["base"] + (f", revision {revision}" if revision else "")

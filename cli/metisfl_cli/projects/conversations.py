@@ -72,7 +72,7 @@ def with_language_model(
     """
     require("transformers", "torch", "transformers", "peft")
     click.echo(f"loading {source}")
-    from metisfl_learner.adapters.transformers.base_model import BaseModel
+    from metisfl_learner.adapters.transformers.base_model import PLAIN_TEMPLATE, BaseModel
     from metisfl_learner.conversations.tokens import ChatEncoder
 
     try:
@@ -83,6 +83,11 @@ def with_language_model(
         advice = f"For conversations, --pretrained takes the name of a language model, such as {DEFAULT_LANGUAGE_MODEL}"
         raise unusable(source, error, advice) from error
     click.echo(f"base model: {base.name}" + (f", revision {base.revision}" if base.revision else ""))
+    if tokenizer.chat_template == PLAIN_TEMPLATE:
+        show_note(
+            "this model has no chat template, so each turn gets the heading `User:` or `Assistant:`. If it has a "
+            "variant for chats, often called Instruct, prefer that"
+        )
 
     counts = [
         _count(file, _label(file, files), ChatEncoder(tokenizer, max_length), persons.get(file), learners)

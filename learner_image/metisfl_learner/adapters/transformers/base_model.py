@@ -12,6 +12,16 @@ import transformers
 from metisfl_learner.conversations.base_files import FILES, WEIGHTS, download, first_line
 from metisfl_learner.learner import ParameterError
 
+PLAIN_TEMPLATE = (
+    "{{ bos_token or '' }}"
+    "{% for message in messages %}"
+    "{{ message.role | capitalize }}:\n{{ message.content }}{{ eos_token if message.role == 'assistant' else '\\n' }}"
+    "{% endfor %}"
+    "{{ 'Assistant:\\n' if add_generation_prompt else '' }}"
+)
+"""The chat template for a model without one. It adds no tokens, because the base could not learn their embeddings.
+It must never change, because stored adapters have been trained with it."""
+
 
 @dataclass(frozen=True)
 class BaseModel:
@@ -60,14 +70,21 @@ class BaseModel:
     def context_length(self) -> int | None:
         """Return the most tokens that the model reads, if it states that."""
         config = transformers.AutoConfig.from_pretrained(self.folder, trust_remote_code=False)
-        if type(config) not in transformers.MODEL_FOR_CAUSAL_LM_MAPPING or config.is_encoder_decoder:
+        # Transformers also loads an encoder such as RoBERTa as a causal model, which then sees the tokens to predict.
+        is_encoder = type(config) in transformers.MODEL_FOR_MASKED_LM_MAPPING and not getattr(
+            config, "is_decoder", False
+        )
+        if type(config) not in transformers.MODEL_FOR_CAUSAL_LM_MAPPING or config.is_encoder_decoder or is_encoder:
             raise ValueError("it is not a causal language model")
         return getattr(config.get_text_config(), "max_position_embeddings", None)
 
     def tokenizer(self) -> Any:
+        """Return the tokenizer, with the model's own chat template, or else with `PLAIN_TEMPLATE`."""
         tokenizer = transformers.AutoTokenizer.from_pretrained(self.folder, trust_remote_code=False)
         if not tokenizer.chat_template:
-            raise ValueError("it has no chat template; choose its variant for chats, often called Instruct")
+            if not tokenizer.eos_token:
+                raise ValueError("it has neither a chat template nor a token that could end an answer")
+            tokenizer.chat_template = PLAIN_TEMPLATE
         return tokenizer
 
     def load(self, dtype: torch.dtype | Literal["auto"]) -> Any:

@@ -1,5 +1,6 @@
 """A learner that fine-tunes a language model on a file of conversations."""
 
+import warnings
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -93,7 +94,10 @@ class ChatLearner(TransformersLearner):
     @classmethod
     def _adapted(cls, base: BaseModel, parameters: Mapping[str, str], dtype: torch.dtype | Literal["auto"]) -> Any:
         """Return the base model with a new adapter."""
-        model = peft.get_peft_model(base.load(dtype), cls.adapter_config(parameters), revision=base.revision)
+        with warnings.catch_warnings():
+            # PEFT corrects this setting itself for the transposed layers of GPT-2.
+            warnings.filterwarnings("ignore", "fan_in_fan_out")
+            model = peft.get_peft_model(base.load(dtype), cls.adapter_config(parameters), revision=base.revision)
         model.active_peft_config.base_model_name_or_path = base.name  # An export must not name this machine's cache.
         return model
 
