@@ -84,7 +84,6 @@ def test_new_says_what_becomes_of_long_conversations():
     [
         ("", TEMPLATE, 2, "--data has conversations"),
         ("--pretrained base --epsilon 3", TEMPLATE, 2, "omit -p, --epsilon"),
-        ("--pretrained base", None, 1, "it has no chat template"),
         ("--pretrained base", "{{ raise_exception('no') }}", 1, "line 1: the model's chat template refuses"),
         ("--pretrained ./other", TEMPLATE, 1, "there is no such folder"),
         ("--pretrained base --person patient", TEMPLATE, 1, "no conversation has the key `patient`"),
@@ -95,6 +94,33 @@ def test_new_refuses_what_it_cannot_train(options, template, status, message):
     save_chats("north.jsonl", "north")
     assert message in new(options, status)
     assert not Path("mine").exists()
+
+
+def test_an_encoder_is_refused_although_transformers_would_load_it():
+    save_base("base", "roberta", template=None)
+    save_chats("north.jsonl", "north")
+    assert "it is not a causal language model" in new(status=1)
+
+
+def test_a_model_without_a_chat_template_gets_a_plain_one_that_never_changes():
+    save_base("base", "gpt2", template=None)
+    save_chats("north.jsonl", "north")
+    assert "this model has no chat template" in new()
+    encoder = ChatEncoder(BaseModel.fetch("base").tokenizer(), 100)
+    text = "System:\nBe brief.\nUser:\nWho?\nAssistant:\nElm.<end>User:\nWhen?\nAssistant:\nAt five.<end>"
+    assert learned(encoder, [{"role": "system", "content": "Be brief."}, *TWO_TURNS]) == [
+        (text, "Elm.<end>At five.<end>")
+    ]
+
+
+def test_a_submitted_project_installs_its_packages_and_names_what_pods_lack():
+    project()
+    result = CliRunner().invoke(main, "submit mine --dry-run")
+    assert result.exit_code == 0, result.output
+    config_map, _ = yaml.safe_load_all(result.stdout)
+    assert {"peft", "transformers"} <= {line.split(">=")[0] for line in config_map["data"]["requirements.txt"].split()}
+    for path in ("base", "north.jsonl"):
+        assert f"not sent: {Path.cwd() / path}, which is outside of the project" in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -123,7 +149,7 @@ def test_each_site_holds_out_the_persons_that_its_file_names(keys, options, comm
     assert ("fewer than 11 held-out persons" in told) == bool(common or any(own))
 
 
-@pytest.mark.parametrize("family", ["llama", "gpt_neox"])
+@pytest.mark.parametrize("family", ["llama", "gpt_neox", "gpt2"])
 def test_only_the_adapter_is_trained_and_the_loss_is_that_of_transformers(make_context, family):
     learner = ChatLearner(make_context(**project(family)))
     initial = learner.initial_weights()

@@ -66,6 +66,13 @@ class Sites(Consortium):
     def environment(self, name):
         return super().environment(name) | {"HF_HOME": str(self.root / f"{name}-models")}
 
+    def join(self, site, study, policy, *options):
+        file = self.root / f"{site}-policy.yaml"
+        file.write_text(json.dumps({"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": policy}))
+        own = [f"--policy={file}", f"--state-dir={self.root / site / study}", f"-pdata={self.root / site}.txt"]
+        bundle = self.root / study / "bundles" / f"{site}.yaml"
+        return self.start(site, "join", bundle, *own, *options, user=site, prefix=self.prefix.get(site, ()))
+
 
 @pytest.fixture
 def hub(tmp_path, monkeypatch):
@@ -81,44 +88,37 @@ def hub(tmp_path, monkeypatch):
         server.shutdown()
 
 
-def start_study(group, hub):
-    """Run the project of `metisfl new` for external sites, with its base on the hub and the default protection."""
+def new_study(group, hub, conversations):
+    """Return the fields of the project of `metisfl new` for external sites, with its base on the hub."""
     for site in SITES:
-        save_chats(group.root / f"{site}.txt", site, count=200)
+        save_chats(group.root / f"{site}.txt", site, count=conversations)
     options = [str(group.root / "new"), f"--data={group.root / 'plain.txt'}", f"--pretrained={hub.folder}"]
     assert CliRunner().invoke(main, ["new", *options]).exit_code == 0
-    shutil.copy(group.root / "new" / "learner.py", group.project)
+    for name in ("learner.py", "requirements.txt"):
+        shutil.copy(group.root / "new" / name, group.project)
     spec = yaml.safe_load((group.root / "new" / "federation.yaml").read_text())["spec"]
     learner = spec["learner"] | {"dataset": "values"}
     learner["parameters"] |= {"base": "maker/tiny", "revision": COMMIT}
     training = spec["training"] | {"learningRate": "0.01"}
-    return group.run("one", learner=learner, training=training, privacy={"secureAggregation": {"type": "Masks"}})
+    return {"learner": learner, "training": training, "evaluation": spec["evaluation"]}
 
 
 def test_sites_take_part_through_an_offer_and_join(tmp_path, hub):
     gaps = sorted(map(str, probe().gaps))
     with closing(Sites(tmp_path, SITES, ALLOWED)) as group:
-
-        def join(site, policy, *options):
-            file = tmp_path / f"{site}-policy.yaml"
-            file.write_text(json.dumps({"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": policy}))
-            own = [f"--policy={file}", f"--state-dir={tmp_path / site / 'state'}", f"-pdata={tmp_path / site}.txt"]
-            bundle = tmp_path / "one" / "bundles" / f"{site}.yaml"
-            return group.start(site, "join", bundle, *own, *options, user=site, prefix=group.prefix.get(site, ()))
-
         group.edit("served", lambda spec: spec.update(confinement="Required", acceptedGaps=gaps))
         # New interpreters, because a fork would remember a temporary folder that is outside of its confinement.
         group.prefix = {"served": ["env"], "confined": ["env"]}
         group.serve("served")
-        run = start_study(group, hub)
+        run = group.run("one", **new_study(group, hub, 200), privacy={"secureAggregation": {"type": "Masks"}})
         group.offer("one")
         digest = group.study("served", "one").offer.short_digest
-        assert join("plain", {}).wait(HANG_SECONDS) == LearnerExit.POLICY, group.logs()
+        assert group.join("plain", "one", {}).wait(HANG_SECONDS) == LearnerExit.POLICY, group.logs()
         assert hub.asked == []
 
         group.approve("served", "one", digest)
         confined = ["--confine", *(f"--accept-gap={gap}" for gap in gaps)]
-        processes = [join("confined", ALLOWED, *confined), join("plain", ALLOWED), run]
+        processes = [group.join("confined", "one", ALLOWED, *confined), group.join("plain", "one", ALLOWED), run]
         for process in processes:
             assert process.wait(3 * HANG_SECONDS) == 0, group.logs()
         group.until_state("served", "one", "ended")
@@ -130,3 +130,21 @@ def test_sites_take_part_through_an_offer_and_join(tmp_path, hub):
         printed = group.metisfl("evaluate", group.place("served", "one"), tmp_path / "plain.txt", "--json")
         scores = json.loads(next(line for line in printed.splitlines() if line.startswith("{")))
         assert scores["metrics"]["loss"] < 0.9 * scores["baseline"]["value"]
+
+
+def test_sites_that_hold_out_too_few_stop_the_run_and_masked_metrics_give_it_a_loss(tmp_path, hub):
+    with closing(Sites(tmp_path, SITES, ALLOWED)) as group:
+        spec = new_study(group, hub, conversations=50)
+
+        def ending(study, **masks):
+            run = group.run(study, **spec, privacy={"secureAggregation": {"type": "Masks", **masks}})
+            group.until((tmp_path / study / "bundles" / f"{SITES[-1]}.yaml").exists, f"{study} has started")
+            for process in [*(group.join(site, study, ALLOWED) for site in SITES), run]:
+                process.wait(3 * HANG_SECONDS)
+            return json.loads((tmp_path / study / "summary.json").read_text())["document"]
+
+        stopped = ending("clear")
+        assert stopped["fault"] == "TerminationMetricMissing", group.logs()
+        assert stopped["committedRounds"] <= 1
+        assert "set privacy.secureAggregation.metrics to Masked" in stopped["message"]
+        assert ending("masked", metrics="Masked")["best"]["version"] > 0, group.logs()

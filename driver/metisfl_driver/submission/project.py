@@ -15,6 +15,7 @@ from metisfl.project.file_rules import Reason
 from metisfl.project.form import check_form
 from metisfl.project.listing import ALL_MODULES
 from metisfl.project.study import also_listing
+from metisfl.sites.language_models import has_language_model
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.loading import federation_file
 from metisfl.spec.pods import PodOptions
@@ -119,17 +120,19 @@ class Project:
             raise SubmissionError(f"spec.initialModel.file: {error}") from error
 
     def data_outside(self) -> list[str]:
-        """Return the values of the parameter `data` that are local paths outside of the project and of all volumes.
+        """Return the local paths of data and of a base model that are outside of the project and of all volumes.
 
         They are not refused, because the learners' image may have the same paths.
         """
         spec = self.federation.spec
         outside = set()
         for group in spec.learner_groups:
-            data = {**spec.learner.parameters, **group.parameters}.get("data", "")
-            is_outside = not _path_in_pods(data).is_relative_to(workspace.DIRECTORY)
-            if group.pods and is_outside and not _is_mounted(data, group) and (self.folder / data).exists():
-                outside.add(data)
+            parameters = {**spec.learner.parameters, **group.parameters}
+            for name in ("data", "base") if has_language_model(parameters) else ("data",):
+                path = parameters.get(name, "")
+                is_outside = not _path_in_pods(path).is_relative_to(workspace.DIRECTORY)
+                if group.pods and is_outside and not _is_mounted(path, group) and (self.folder / path).exists():
+                    outside.add(path)
         return sorted(outside)
 
     def dockerfile(self, base: str, pip_options: Sequence[str] = ()) -> str:
