@@ -2,7 +2,6 @@
 
 import math
 import sys
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
@@ -407,11 +406,12 @@ def _longer(limit: float | None, other: float | None) -> float | None:
 
 def _awaited_learners(spec: FederationSpec, room: Callable[[str], float], departed: frozenset[str]) -> list[Candidate]:
     """Return a candidate for each training learner that the federation waits for."""
-    departed_by_group = Counter(group_of(learner) for learner in departed)
+    gone = departed.union(spec.security.revoked)
     candidates = []
     for group in spec.training_groups:
-        remaining = max(0, group.size - departed_by_group[group.name])
-        count = int(min(group.awaited, room(group.name), remaining))
+        places = int(min(group.size, room(group.name)))
+        remaining = sum(f"{group.name}-{ordinal}" not in gone for ordinal in range(places))
+        count = min(group.awaited, remaining)
         candidates += [Candidate(f"{group.name}-{ordinal}") for ordinal in range(count)]
     return candidates
 

@@ -167,6 +167,22 @@ def test_a_site_that_has_left_only_lowers_the_default_of_min_learners(spec, need
     assert Plan.of(parsed, departed=frozenset({"west-0"})).min_learners == needed
 
 
+@pytest.mark.parametrize(
+    ("revoked", "departed", "needed"),
+    [
+        (["west-0"], [], 4),
+        (["west-0", "pods-1"], [], 3),
+        (["west-0"], ["west-0"], 4),
+        (["west-1", "pods-2", "removed-0"], [], 5),
+    ],
+)
+def test_no_round_waits_for_a_revoked_learner(revoked, departed, needed):
+    sites = [{"name": name, "external": True, "maxLearners": 1} for name in EXTERNAL]
+    groups = [*sites, {"name": "pods", "replicas": 2}]
+    parsed = parse_federation(federation(5, 1, learnerGroups=groups, security={"revoked": revoked})).spec
+    assert Plan.of(parsed, departed=frozenset(departed)).min_learners == needed
+
+
 def test_asynchronous_training_waits_while_all_sites_are_absent(study):
     f = study(buffering=Buffering.of(AsynchronousSpec()))
     f.lost(*SITES)
