@@ -16,7 +16,7 @@ from typing import Any
 import pandas as pd
 
 from benchmarks.experiments.conversations import plain
-from benchmarks.experiments.conversations.usage import processor_seconds
+from benchmarks.experiments.conversations.usage import usage_of
 from benchmarks.experiments.projects import create_project
 from benchmarks.experiments.runs import print_head, print_row
 from metisfl.spec import FederationFile
@@ -101,7 +101,7 @@ def compare(folder: Path, options: argparse.Namespace) -> None:
     if "pooled" in options.runs:
         save_parts("pooled", pooled)
         arguments = (options.base, folder / "pooled", len(sites) * site_steps, options.rounds)
-        seconds = processor_seconds(folder / "log", plain.__name__, *arguments)
+        seconds = usage_of(folder / "log", plain.__name__, *arguments).processor_seconds
         show("TRL, pooled", folder / "pooled" / "adapter", seconds)
     if "alone" in options.runs:
         for label, records in sites.items():
@@ -111,11 +111,9 @@ def compare(folder: Path, options: argparse.Namespace) -> None:
     if "federation" in options.runs:
         trained, adapter = folder / "trained", folder / "adapter"
         settings = [f"--set={setting}" for setting in (f"termination.maxRounds={options.rounds}", *options.set)]
-        seconds = processor_seconds(
-            folder / "run.log", "metisfl", "run", folder / "project", "--output", trained, *settings
-        )
-        processor_seconds(folder / "log", "metisfl", "model", "export", trained, "-o", adapter)
-        show("federation", adapter, seconds)
+        usage = usage_of(folder / "run.log", "metisfl", "run", folder / "project", "--output", trained, *settings)
+        usage_of(folder / "log", "metisfl", "model", "export", trained, "-o", adapter)
+        show("federation", adapter, usage.processor_seconds)
         best = json.loads((trained / "summary.json").read_text())["document"]["best"]
         print(f"reported loss: {best['value']:.4f}, of version {best['version']}")
         size, of_adapter = folder_bytes(trained), (adapter / "adapter_model.safetensors").stat().st_size
