@@ -37,7 +37,8 @@ class Fault(StrEnum):
     uses their numbers of examples."""
     TERMINATION_METRIC_MISSING = "TerminationMetricMissing"
     """Learners or evaluators report metrics, but not the one that spec.termination or evaluation.best depends on. If
-    this is accepted, that setting has no effect."""
+    this is accepted, that setting has no effect. The run of a language model also has this fault if no site reports
+    any metric."""
     UNITS_DIFFER = "UnitsDiffer"
     """One numeric input of a site is many times larger or smaller than at the other sites, or in Celsius instead of
     Fahrenheit, while the other inputs and the outcome agree. A repair needs a new run."""
