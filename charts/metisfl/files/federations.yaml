@@ -2860,8 +2860,8 @@ spec:
                     description: Hide each learner's update from the controller, which learns at most their sum. Requires
                       protocol Synchronous or SemiSynchronous, and a rule that needs only the sum of the updates. A study
                       with an external group of role Learner has masks by default, unless it is a swarm or has differential
-                      privacy at learners. If it cannot have them, as with fewer than 3 external learners, it is refused until
-                      this is set.
+                      privacy with noise from the learners. If it cannot have them, as with fewer than 3 external learners,
+                      it is refused until this is set.
                     properties:
                       type:
                         enum:
