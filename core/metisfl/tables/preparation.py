@@ -199,6 +199,16 @@ class Preparation(BaseModel):
                 names.append(f"{column.name}=(missing)")
         return names
 
+    @property
+    def positions(self) -> dict[str, range]:
+        """The positions of each input column's features among `features`."""
+        positions, first, indicated = {}, 0, self.indicated
+        for column in self.table.inputs:
+            count = (len(column.values or ()) or 1) + (column.name in indicated)
+            positions[column.name] = range(first, first + count)
+            first += count
+        return positions
+
     def inputs(self, columns: Columns, rows: NDArray[np.intp]) -> NDArray[np.float32]:
         """These rows as an array of shape (rows, features)."""
         inputs = np.empty((len(rows), len(self.features)), np.float32)

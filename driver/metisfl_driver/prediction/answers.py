@@ -6,6 +6,7 @@ import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
+from itertools import batched
 from pathlib import Path
 from typing import Any, Protocol, TextIO
 
@@ -19,10 +20,12 @@ from metisfl_driver.prediction.models import Batch, Description, Scoring
 from metisfl_driver.prediction.output import collect, with_labels, write_csv, write_lines
 from metisfl_driver.prediction.scores import Scores, score_classes, score_conversations, score_numbers
 from metisfl_driver.prediction.trained_rows import TrainedRowCheck
-from metisfl_driver.prediction.validating import Answered, answered, validation_of_file
+from metisfl_driver.prediction.validating import Answered, answered, shuffled_losses, validation_of_file
 from metisfl_learner.prediction import Score
 
 _PROGRESS_SECONDS = 2.0
+_MOST_KEPT_LOSSES = 1 << 24
+"""The importance keeps a loss for each row and input, 128 MiB at most. For more, it reads the table several times."""
 
 
 @dataclass(frozen=True)
@@ -111,16 +114,25 @@ class Answers:
 
     def _importance(self, data: GivenData, intact: Answered) -> dict[str, Estimate]:
         """Predict once more for each input, with its values shuffled, and return the inputs by falling importance."""
-        losses = {}
-        noted_at = time.monotonic()
-        for done, name in enumerate(self.model.features):
-            if time.monotonic() - noted_at > _PROGRESS_SECONDS:
-                noted_at = time.monotonic()
-                self.notify(f"importance: {done} of {len(self.model.features)} inputs")
-            shuffled = self._answered(data, None, Scoring(shuffled=name))
-            if rise := mean_interval(shuffled.losses - intact.losses, intact.outcomes.persons):
-                losses[name] = Estimate(**rise._asdict())
-        return dict(sorted(losses.items(), key=lambda item: -item[1].value))
+        names, rows = self.model.features, len(intact.losses)
+        rises = {}
+        predicted, noted_at = 0, time.monotonic()
+
+        def with_progress(batches: Iterator[Batch]) -> Iterator[Batch]:
+            nonlocal predicted, noted_at
+            for batch in batches:
+                predicted += len(batch.outputs)
+                if time.monotonic() - noted_at > _PROGRESS_SECONDS:
+                    noted_at = time.monotonic()
+                    self.notify(f"importance: {100 * predicted // (rows * len(names))} % of {len(names)} inputs")
+                yield batch
+
+        for shuffled in batched(names, max(1, _MOST_KEPT_LOSSES // rows), strict=False):
+            with closing(self._batches(data, None, labelled=True, scoring=Scoring(shuffled=shuffled))) as batches:
+                for name, losses in shuffled_losses(with_progress(batches), intact.outcomes):
+                    if rise := mean_interval(losses - intact.losses, intact.outcomes.persons):
+                        rises[name] = Estimate(**rise._asdict())
+        return dict(sorted(rises.items(), key=lambda item: -item[1].value))
 
     def _batches(
         self, data: GivenData, threshold: float | None, *, labelled: bool, scoring: Scoring | None = None
@@ -136,7 +148,8 @@ class Answers:
         count = 0
         for batch in self.batches(data, labelled=labelled, scoring=scoring):
             count += len(batch.outputs)
-            self.progress(f"predicted {count:,} {self.model.noun}s")
+            if not batch.shuffled:
+                self.progress(f"predicted {count:,} {self.model.noun}s")
             yield replace(batch, threshold=threshold)
         if not count:
             raise PredictionError(

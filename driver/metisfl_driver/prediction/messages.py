@@ -105,6 +105,7 @@ def encode_batch(batch: Batch) -> dict[str, Any]:
         "isFloat32": batch.outputs.dtype == np.float32,
         "shape": batch.outputs.shape,
         "targets": None if batch.targets is None else batch.targets.tolist(),
+        "shuffled": batch.shuffled,
     }
 
 
@@ -113,4 +114,4 @@ def decode_batch(fields: Mapping[str, Any]) -> Batch:
         return Batch(fields["identifiers"], np.array(list(map(str, fields["texts"])), object))
     outputs = np.frombuffer(base64.b64decode(fields["outputs"]), "float32" if fields["isFloat32"] else "float64")
     targets = None if fields["targets"] is None else np.array(fields["targets"])
-    return Batch(fields["identifiers"], outputs.reshape(fields["shape"]), targets)
+    return Batch(fields["identifiers"], outputs.reshape(fields["shape"]), targets, shuffled=fields.get("shuffled", ""))

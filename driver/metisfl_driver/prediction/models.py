@@ -141,8 +141,8 @@ class Scoring:
     by: Sequence[str] = ()
     """The columns whose values the batches' identifiers get, each under its `subgroup_key`."""
 
-    shuffled: str = ""
-    """The input whose values are shuffled among the rows."""
+    shuffled: Sequence[str] = ()
+    """With these inputs, each row is predicted once for each of them, while its values are shuffled among the rows."""
 
     with_digests: bool = False
 
@@ -163,6 +163,9 @@ class Batch:
 
     threshold: float | None = None
     """The probability from which the second of two classes is predicted, in place of the more probable class."""
+
+    shuffled: str = ""
+    """The input whose values were shuffled for these predictions."""
 
     @property
     def predicted(self) -> NDArray[np.intp]:
@@ -196,6 +199,9 @@ class TableModel:
     predict: Callable[[NDArray[np.float32]], Any]
     held_out: Mapping[str, float]
     """The metrics that the run has reported."""
+
+    positions: Mapping[str, Sequence[int]]
+    """Where each input is among the columns that `prepare` returns. It is empty unless that is a plain array."""
 
     why_no_scores: str = ""
     source: Source | None = None
@@ -256,17 +262,42 @@ class TableModel:
             if scoring.with_digests:
                 columns = [*self.reader.inputs, str(self.reader.target)]
                 identifiers[DIGEST] = value_digests(rows.columns, columns, len(rows.numbers)).tolist()
-            if name := scoring.shuffled:
-                rows = replace(rows, columns={**rows.columns, name: random.permutation(rows.columns[name])})
             targets = self._targets(rows) if labelled else None
+            order = random.permutation(len(rows.numbers)) if scoring.shuffled else None
             size = _EXAMPLES_IN_BATCH if self.reader.recipe.texts else _ROWS_IN_BATCH
             for start in range(0, len(rows.numbers), size):
                 part = slice(start, start + size)
-                with explained("the predictor"):
-                    outputs = self.predict(self.prepare(rows, np.arange(len(rows.numbers))[part]))
+                indices = np.arange(*part.indices(len(rows.numbers)))
                 names = {heading: values[part] for heading, values in identifiers.items()}
-                outputs = checked_outputs(outputs, self.classes, "row ", names["row"])
-                yield Batch(names, outputs, None if targets is None else targets[part])
+                if order is None:
+                    with explained("the predictor"):
+                        inputs = self.prepare(rows, indices)
+                    yield Batch(names, self._outputs(inputs, names["row"]), None if targets is None else targets[part])
+                    continue
+                for name, inputs in self._shuffled_inputs(rows, indices, order, scoring.shuffled):
+                    yield Batch({}, self._outputs(inputs, names["row"]), shuffled=name)
+
+    def _outputs(self, inputs: Any, row_numbers: Sequence[int]) -> NDArray[Any]:
+        with explained("the predictor"):
+            outputs = self.predict(inputs)
+        return checked_outputs(outputs, self.classes, "row ", row_numbers)
+
+    def _shuffled_inputs(
+        self, rows: TableRows, part: NDArray[np.intp], order: NDArray[Any], names: Sequence[str]
+    ) -> Iterator[tuple[str, Any]]:
+        """Yield each name with the model's inputs for some rows, if that column alone is put into this `order`."""
+        if not self.positions:
+            for name in names:
+                shuffled = replace(rows, columns={**rows.columns, name: rows.columns[name][order]})
+                yield name, self.prepare(shuffled, part)
+            return
+
+        # Preparing all columns for each name would take a time that grows with the square of their number.
+        intact, reordered = self.prepare(rows, part), self.prepare(rows, order[part])
+        for name in names:
+            inputs = intact.copy()  # A predictor may change its argument.
+            inputs[:, self.positions[name]] = reordered[:, self.positions[name]]
+            yield name, inputs
 
     def _targets(self, rows: TableRows) -> NDArray[Any]:
         """Return the true answers. The column of a binary outcome of boosted trees may be declared as a number."""
@@ -420,6 +451,7 @@ def load_model(request: ModelRequest, reads: FileReads) -> Iterator[Model]:
             prepare=lambda rows, part: rows.inputs(preparation, part),
             predict=predictor.predict,
             held_out=held_out,
+            positions={} if reader.recipe.texts else preparation.positions,
             why_no_scores=_why_no_scores(preparation, trained.classes),
             source=source,
         )
@@ -573,7 +605,10 @@ def _trees(result: StoredResult, parameters: Mapping[str, str], analysis: str | 
     reader = _table_reader(cohort, inputs, forest.outcome, _reading_options(settings, parameters, notify), notify, {})
     statistics = result.provenance.statistics
     reader = replace(reader, moments=moments_of(None, statistics), complete=complete_columns(statistics))
-    return TableModel(classes, reader, prepare, predict, forest.metrics)
+    positions: dict[str, list[int]] = {}
+    for position, (name, _) in enumerate(features):
+        positions.setdefault(name, []).append(position)
+    return TableModel(classes, reader, prepare, predict, forest.metrics, positions)
 
 
 def _table_reader(

@@ -1,6 +1,7 @@
 """Collects a model's answers to labelled examples, and validates them for `evaluate`. Pure."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -60,11 +61,34 @@ def answered(batches: Iterable[Batch], classes: int, by: Sequence[str] = ()) -> 
         # A row without a name is a person of its own.
         names = [name.strip().casefold() or f"\n{row}" for row, name in enumerate(texts[PERSON])]
         outcomes = replace(outcomes, persons=np.unique(names, return_inverse=True)[1])
-    if classes:
-        losses = -np.log(np.concatenate(of_true_class, dtype=np.float64).clip(_SMALLEST_PROBABILITY, 1))
-    else:
-        losses = pseudo_values(outcomes)["rmse"]
+    losses = _losses(np.concatenate(of_true_class if classes else predicted, dtype=np.float64), outcomes)
     return Answered(outcomes, losses, {column: texts[subgroup_key(column)] for column in by}, digests)
+
+
+def shuffled_losses(batches: Iterable[Batch], intact: Outcomes) -> Iterator[tuple[str, Floats]]:
+    """Yield each input that was shuffled in these batches, with the `Answered.losses` of the rows of `intact`."""
+    values: dict[str, Floats] = defaultdict(lambda: np.empty(len(intact.targets)))
+    counts: Counter[str] = Counter()
+    for batch in batches:
+        outputs, start = batch.outputs, counts[batch.shuffled]
+        rows = slice(start, start + len(outputs))
+        counts[batch.shuffled] = rows.stop
+        if rows.stop > len(intact.targets):
+            break
+        values[batch.shuffled][rows] = (
+            outputs[np.arange(len(outputs)), intact.targets[rows]] if intact.classes else outputs
+        )
+    if set(counts.values()) != {len(intact.targets)}:
+        raise PredictionError("the table has changed while it was read; repeat the command")
+    for name, each in values.items():
+        yield name, _losses(each, intact)
+
+
+def _losses(values: Floats, outcomes: Outcomes) -> Floats:
+    """Return the losses, given the probabilities of the true classes, or the predicted numbers."""
+    if outcomes.classes:
+        return -np.log(values.clip(_SMALLEST_PROBABILITY, 1))
+    return pseudo_values(replace(outcomes, predicted=values))["rmse"]
 
 
 def validation_of_file(answers: Answered, model: Description) -> ValidationDocument:

@@ -441,8 +441,9 @@ def test_evaluate_has_intervals_subgroups_and_the_importance_of_inputs(patients)
         assert row.metrics["log_loss"].value == pytest.approx(metrics.log_loss(ill[rows], risks[rows]), rel=1e-5)
 
     order = np.random.default_rng(0).permutation(len(risks))
-    shuffled = network(2)(inputs(patients.assign(age=patients.age.to_numpy()[order]))).softmax(dim=1).detach()[:, 1]
-    rise = metrics.log_loss(ill, shuffled) - metrics.log_loss(ill, risks)
     assert scores.importance.keys() == {"age", "weight", "ward"}
-    assert scores.importance["age"].value == pytest.approx(rise, abs=1e-5)
+    for name, importance in scores.importance.items():
+        shuffled = inputs(patients.assign(**{name: patients[name].to_numpy()[order]}))
+        loss = metrics.log_loss(ill, network(2)(shuffled).softmax(dim=1).detach()[:, 1])
+        assert importance.value == pytest.approx(loss - metrics.log_loss(ill, risks), abs=1e-5)
     assert "no column 'town' to form subgroups by" in command("evaluate", "run", "new.csv", "--by", "town").stderr
