@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Any
 
 from metisfl.api import FederationDocument, LearnerDocument
+from metisfl.api.warnings import WarningReason
 from metisfl.display.work import work_text
 from metisfl.exits import POLICY_REFUSAL, UNUSABLE_DATA
 from metisfl.faults import next_step
@@ -29,6 +30,8 @@ _MISTAKEN_REASONS = (
     "Crashed",
 )
 """Reasons whose advice does not help with a problem of a site."""
+_ABSENT_SITES = ("SitesAway", "WaitingForSites")
+"""Reasons whose advice does not help while the controller admits no site."""
 _REMOVALS = {": evicted ": "Evicted", ": rejected by a node ": "RejectedByNode"}
 """The reason to give advice for, by the words with which a message says that a pod was removed from its node."""
 
@@ -58,6 +61,8 @@ ADVICE: Mapping[str, str] = {
     "QueueUnusable": "correct what the message names, or ask whoever manages Kueue; see docs/operations/queues.md",
     "LabelIgnored": "correct or remove the label that the message names; see docs/operations/queues.md",
     "SitesAway": "ask the site to resume or to start its learner again; it needs no new bundle",
+    "RestoreNotConfirmed": "the sites wait for you: set security.revoked and security.confirmedRestore as the warning "
+    "says: kubectl edit mfed NAME -n NS",
     "StartDeadlineExceeded": "fix what the message names, or raise spec.startDeadlineSeconds",
     "VolumeUnavailable": "check that the volumes, ConfigMaps and Secrets in the spec exist: kubectl get pvc,cm -n NS; "
     "metisfl data put --create makes a claim for data, and metisfl submit the code's ConfigMap; if a claim is not "
@@ -220,7 +225,10 @@ def _advice(found: ClusterFindings) -> list[str]:
     if holds(found.federation, "Suspended"):
         return [f"it is suspended: metisfl resume {metadata['name']} -n {metadata['namespace']}"]
 
-    reasons = dict.fromkeys(reason for problem in _conditions_with_problems(found) for reason in _advice_keys(problem))
+    reasons = [reason for problem in _conditions_with_problems(found) for reason in _advice_keys(problem)]
+    warnings = found.document.warnings if found.document else ()
+    if any(warning.reason == WarningReason.RESTORE_NOT_CONFIRMED for warning in warnings):
+        reasons = ["RestoreNotConfirmed" if reason in _ABSENT_SITES else reason for reason in reasons]
     lines = [ADVICE[reason] for reason in reasons if reason in ADVICE]
     if holds(found.federation, "Failed") and "parent" not in found.federation["spec"]:
         lines.append(next_step(faults(found.federation).stopped_by, "metisfl retry NAME -n NS"))

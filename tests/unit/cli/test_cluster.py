@@ -741,6 +741,16 @@ def test_a_refusal_by_a_policy_is_not_blamed_on_the_code(reason: str) -> None:
     assert ADVICE[reason] not in text
 
 
+@pytest.mark.parametrize("reason", ["SitesAway", "WaitingForSites"])
+def test_sites_that_wait_after_a_restore_are_not_asked_to_start(reason: str) -> None:
+    absent = federation(("LearnersReady", "False", reason, "0 of 4 learners are connected"))
+    warning = WarningDocument(reason="RestoreNotConfirmed", message="external sites wait")
+    text = "\n".join(diagnosis(ClusterFindings(absent, document=document(warnings=[warning])), NOW))
+    assert "security.confirmedRestore" in text
+    assert ADVICE[reason][:20] not in text
+    assert "security.confirmedRestore" not in "\n".join(diagnosis(ClusterFindings(absent), NOW))
+
+
 @pytest.mark.parametrize("reason", ["DataUnusable", "Crashed", "LearnerLost", "LearnersFailed"])
 def test_missing_data_is_not_blamed_on_the_code(reason: str) -> None:
     message = "silo-0: unusable data: the table cannot be used; the learner's log says why"
