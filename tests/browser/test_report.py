@@ -278,7 +278,8 @@ def test_the_slowest_learner_is_named_although_its_upload_is_reported_late(brows
     fast = [*activities("silo-a-0", 0.1), *activities("silo-a-1", 0.1)]
     slow = [*activities("silo-b-0", 0.79), *activities("silo-b-1", 2.002)]
     show(record(1).model_copy(update={"activities": fast + slow}))
-    assert browser.text("#timeline figcaption") == "Round 1 waited 1.2 s longer for silo-b-1 than for the others."
+    caption = "Round 1 waited up to 1.9 s longer for silo-b-1 and silo-b-0 than for the others."
+    assert browser.text("#timeline figcaption") == caption
 
 
 def test_a_matrix_without_any_count_is_explained_instead(browser: Browser, show: Shown) -> None:
