@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from metisfl.display.formatting import printable
 from metisfl.host.extras import TABLES
 from metisfl.text import SITE_LABEL, listed
 from metisfl_cli.extras import require
@@ -331,6 +330,8 @@ def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
 
     Unless the user has chosen the task (`is_chosen`), also say how to select the other one where that could fit.
     """
+    from metisfl.display.formatting import printable
+
     classes = target.get("values")
     if classes:
         line = f"task: classification of '{target['name']}'"
