@@ -124,7 +124,7 @@ def test_each_version_predicts_with_the_class_that_made_it(folder: Path) -> None
     def run(text: str, rounds: int, *, resume: bool) -> str:
         overrides = {"termination.maxRounds": rounds, "controller.keepVersions": 10}
         call = f'metisfl.run("federation.yaml", Line, output="out", resume={resume}, overrides={overrides})'
-        out, err = program(folder, text + call).communicate(timeout=HANG_SECONDS)
+        out, err = program(folder, f"{text}print({call}.summary)").communicate(timeout=HANG_SECONDS)
         assert err == ""
         return out
 
