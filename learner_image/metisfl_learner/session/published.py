@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 import tempfile
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 import grpc
 import grpc.aio
@@ -12,7 +12,7 @@ import grpc.aio
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.keys import ModelKey
 from metisfl.host.files import remove_left_overs, replacing
-from metisfl.host.links import duplicate, link_if_large
+from metisfl.host.links import duplicate
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import BEST_FILE, COMPARISON_FILE, FINAL_FILE, MODEL_FILE
@@ -38,6 +38,17 @@ class _Download(FrozenDownload):
         return pb.DownloadRequest(
             lease_id=lease_id, published_sha256=self.published.sha256, offsets=self.arriving.offsets
         )
+
+
+class _Fetched(NamedTuple):
+    """A model that was stored, and the SHA-256 of its file, which differs from the announced one after decryption."""
+
+    published: pb.PublishedModel
+    sha256: str
+
+    def describe(self, file: Path) -> str:
+        name = f" (the named model {self.published.model!r})" if self.published.model else ""
+        return f"version {self.published.version}{name} is stored in {file}, SHA-256 {self.sha256}"
 
 
 class ModelOutput:
@@ -70,8 +81,7 @@ class ModelOutput:
         self._ledger = ledger
         self._log = log
         self._download: _Download | None = None
-        self._fetched: dict[Path, tuple[pb.PublishedModel, str]] = {}
-        """The version in each file that was stored, and a message that says so."""
+        self._fetched: dict[Path, _Fetched] = {}
         self._failed_attempts = 0
         self._why_no_model = ""
         self._federation_uid = ""
@@ -119,8 +129,6 @@ class ModelOutput:
             if has_best:
                 await asyncio.to_thread(duplicate, self._file, self._best_file)
                 await self._fetch(client, lease_id, stop.published, final_file)
-                if stop.best == stop.published:
-                    link_if_large(self._file, final_file)
             else:
                 # These files of an earlier end would be preferred to the model.
                 self._best_file.unlink(missing_ok=True)
@@ -133,17 +141,27 @@ class ModelOutput:
 
         self.stored = final_file
         self.version = stop.published.version
-        self.result = "; ".join(result for _, result in self._fetched.values())
+        self.result = "; ".join(fetched.describe(file) for file, fetched in self._fetched.items())
         if has_best and stop.best.version != self.version:
             self.result += f"; the run's result is version {stop.best.version}"
 
     async def _fetch(self, client: GrpcClient, lease_id: str, published: pb.PublishedModel, file: Path) -> None:
-        """Download a version into a file, unless an earlier attempt has done so. Also raises OSError."""
-        if file in self._fetched:
-            stored_version, _ = self._fetched[file]
-            if stored_version == published:
-                return
+        """Store a version in a file, unless an earlier attempt has done so. Also raises OSError."""
+        holders = [path for path, fetched in self._fetched.items() if fetched.published == published]
+        if file in holders:
+            return
 
+        if holders:
+            await asyncio.to_thread(duplicate, holders[0], file)
+            sha256 = self._fetched[holders[0]].sha256
+        else:
+            sha256 = await self._download_into(client, lease_id, published, file)
+        await self._ledger.record("published", version=published.version, file=str(file), sha256=sha256)
+        self._fetched[file] = _Fetched(published, sha256)
+        self._log.info("%s", self._fetched[file].describe(file))
+
+    async def _download_into(self, client: GrpcClient, lease_id: str, published: pb.PublishedModel, file: Path) -> str:
+        """Download a version, and return the SHA-256 of the stored file. Also raises OSError."""
         if self._download is None or self._download.published != published:
             self._download = _Download(published, tempfile.TemporaryFile(dir=file.parent))  # noqa: SIM115
         self._log.info("downloading %s: version %d, %d bytes", file.name, published.version, published.size)
@@ -151,12 +169,7 @@ class ModelOutput:
 
         with self._download.file as downloaded:
             self._download = None
-            sha256 = await asyncio.to_thread(self._store, downloaded, published, file)
-        await self._ledger.record("published", version=published.version, file=str(file), sha256=sha256)
-        name = f" (the named model {published.model!r})" if published.model else ""
-        message = f"version {published.version}{name} is stored in {file}, SHA-256 {sha256}"
-        self._fetched[file] = (published, message)
-        self._log.info("%s", message)
+            return await asyncio.to_thread(self._store, downloaded, published, file)
 
     def note_personal_model(self) -> None:
         """Record that the learner has written `personal_file`."""

@@ -67,6 +67,7 @@ async def test_an_interrupted_download_continues(tmp_path: Path) -> None:
 async def test_an_interrupted_download_of_the_final_version_does_not_repeat_the_result(tmp_path: Path) -> None:
     task = stop()
     task.best.CopyFrom(task.published)
+    task.best.version = 2
     output, client = output_in(tmp_path), Client(2)
     for _ in range(2):
         with pytest.raises(StreamClosedError):
@@ -75,6 +76,16 @@ async def test_an_interrupted_download_of_the_final_version_does_not_repeat_the_
     assert client.offsets == [0, 2 * CHUNK_BYTES] * 2
     assert files_in(tmp_path) == [CONTENT] * 3
     assert FINAL_FILE in output.result
+
+
+async def test_a_final_version_that_is_also_the_best_is_downloaded_once(tmp_path: Path) -> None:
+    task = stop()
+    task.best.CopyFrom(task.published)
+    output, client = output_in(tmp_path), Client(3)
+    await output.receive(client, "lease", task)
+    assert client.offsets == [0]
+    assert files_in(tmp_path) == [CONTENT] * 3
+    assert f"{FINAL_FILE}, SHA-256 {hashlib.sha256(CONTENT).hexdigest()}" in output.result
 
 
 @pytest.mark.parametrize("is_recorded", [True, False])
