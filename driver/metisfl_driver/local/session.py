@@ -45,7 +45,7 @@ from metisfl_driver.local.folder.address import SiteAddress
 from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.preparation import prepare_groups
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_driver.local.folder.saved_models import save_from_folder
+from metisfl_driver.local.folder.saved_models import link_received_models, save_from_folder
 from metisfl_driver.local.plan import CONTROLLER, Endpoints, HostSettings, controller_launch, learner_launches
 from metisfl_driver.local.processes.restarts import decide_controller, decide_evaluator, decide_learner
 from metisfl_driver.local.processes.supervisor import Launch, Supervisor
@@ -387,6 +387,7 @@ class Session:
             return None
         for file, model in self._folder.models_to_save(record.document, record.models).items():
             self._save_model(file, model, record.models)
+        link_received_models(self._folder, self.saved, self._display.progress)
         return record
 
     def report_ending(self, ending: EndingDocument) -> None:

@@ -225,6 +225,11 @@ class RunFolder:
     def learner_state(self, name: str) -> Path:
         return self.learner_states / name
 
+    def received_models(self) -> list[Path]:
+        """The result, best and final models that learners on this machine have downloaded, as scripts do."""
+        names = (MODEL_FILE, BEST_FILE, FINAL_FILE)
+        return [file for name in names for file in self.learner_states.glob(f"*/{PUBLISHED_FOLDER}/{name}")]
+
     def personal_models(self) -> list[Path]:
         """The complete models that learners with personal tensors have written on this machine."""
         return sorted(self.learner_states.glob(f"*/{PUBLISHED_FOLDER}/{PERSONAL_FILE}"))

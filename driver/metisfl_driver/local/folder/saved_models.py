@@ -51,6 +51,28 @@ def save_from_folder(
     return False
 
 
+def link_received_models(folder: RunFolder, saved: Mapping[Path, ModelId], progress: Progress = unreported) -> None:
+    """Replace the large models that learners have downloaded by links to the `saved` files with the same content."""
+    one_file_per_model = {model: file for file, model in saved.items()}.values()
+    sources: dict[int, Path | None] = {}  # A learner's files may be links to each other, and are read only once.
+    with suppress(OSError):  # The copies then stay.
+        for received in folder.received_models():
+            status = received.stat()
+            if status.st_size < links.LINKED_BYTES:
+                continue
+            if status.st_ino not in sources:
+                equal_files = (file for file in one_file_per_model if _has_same_content(received, file, progress))
+                sources[status.st_ino] = next(equal_files, None)
+            if source := sources[status.st_ino]:
+                links.link_if_large(source, received)
+
+
+def _has_same_content(received: Path, saved: Path, progress: Progress) -> bool:
+    with received.open("rb") as first, saved.open("rb") as second:
+        pieces = ReportingReader(first, f"checking the model of {received.parent.parent.name}", progress)
+        return all(piece == second.read(len(piece)) for piece in pieces) and not second.read(1)
+
+
 def _link_or_copy(source: Path, target: Path, sha256: str, progress: Progress) -> bool:
     """Save a stored version as `target`. Returns False if it is damaged. Raises OSError."""
     with source.open("rb") as file:

@@ -12,7 +12,7 @@ from metisfl.api import ModelDocument
 from metisfl.host import links
 from metisfl.wire.model_choice import ModelId
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_driver.local.folder.saved_models import save_from_folder
+from metisfl_driver.local.folder.saved_models import link_received_models, save_from_folder
 
 CONTENT = b"the tensors of version 7"
 SEVENTH = ModelId(7)
@@ -80,3 +80,26 @@ def test_only_large_files_of_one_version_are_linked(folder: RunFolder, content: 
     assert folder.best.read_bytes() == content
     assert folder.best.samefile(folder.model) == (content == CONTENT)
     assert not save_from_folder(folder, folder.final, ModelId(8), saved)
+
+
+def test_the_models_of_learners_become_links_only_to_files_with_their_content(folder: RunFolder) -> None:
+    folder.model.write_bytes(CONTENT + b"!")
+    folder.final.write_bytes(CONTENT.upper())
+    contents = {
+        "a/published/model": CONTENT + b"!",
+        "a/published/final": CONTENT.upper(),
+        "b/published/model": CONTENT + b"!",
+        "changed/published/model": CONTENT + b"?",
+        "shorter/published/model": CONTENT,
+    }
+    files = {name: folder.learner_state(f"{name}.safetensors") for name in contents}
+    for name, file in files.items():
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(contents[name])
+    folder.learner_state("a/published/best.safetensors").hardlink_to(files["a/published/model"])
+
+    link_received_models(folder, {folder.model: SEVENTH, folder.final: ModelId(8)})
+    assert {name: file.read_bytes() for name, file in files.items()} == contents
+    assert [file.stat().st_nlink for file in files.values()] == [4, 2, 4, 1, 1]
+    assert folder.model.samefile(files["b/published/model"])
+    assert folder.final.samefile(files["a/published/final"])
