@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -136,6 +137,8 @@ class RunningFederation:
             **({"METISFL_TLS_DIR": str(self.folder / "tls" / "controller")} if self.scenario.tls else {}),
         }
         main = run_controller if self.all_leases_expire else self.deadlines.run_controller
+        if self.scenario.controller is not None:
+            main = partial(self.scenario.controller, main)
         self.controller = self._start(main, environment, self.log)
         await self.until(endpoints.exists, "the controller listened")
         self._endpoints = json.loads(endpoints.read_text())

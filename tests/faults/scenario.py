@@ -4,6 +4,7 @@
 200 on also draw a selection, and whether the first learner is an aggregator. Seeds from 300 on are swarms.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import StrEnum, nonmember
 from random import Random
@@ -101,6 +102,8 @@ class Scenario:
     entrypoint: str = "tests.faults.learner:FaultLearner"
     parameters: tuple[tuple[str, str], ...] = ()
     """The parameters of another learner than the suite's own."""
+    controller: Callable[[Callable[[], int]], int] | None = None
+    """Runs the controller's `main` in its process, after it has changed something there."""
 
     @property
     def versions(self) -> int:
