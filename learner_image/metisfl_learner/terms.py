@@ -61,6 +61,8 @@ class Terms:
     for evaluators. Not compared, as it only decides which counts are sent."""
     reads_fine_scores: bool = field(default=False, compare=False, kw_only=True)
     """Whether the controller has the capability FineScores. Not compared, so that its upgrade restarts no learner."""
+    adds_up_losses: bool = field(default=False, compare=False, kw_only=True)
+    """The same for the capability MaskedLosses."""
     statistics: str = ""
     """The statistics of the table as JSON, once they are known."""
     preparation: str = field(default="", kw_only=True)
@@ -96,6 +98,7 @@ class Terms:
             needs_storage=response.needs_storage,
             has_sites=response.has_sites,
             learners_add_noise=response.HasField("differential_privacy"),
+            adds_up_losses=pb.CAPABILITY_MASKED_LOSSES in response.capabilities,
             reads_fine_scores=pb.CAPABILITY_FINE_SCORES in response.capabilities,
             seed=response.seed if response.HasField("seed") else None,
             evaluator=response.evaluator,

@@ -110,6 +110,7 @@ def task_of(configuration):
     specs = Specs(configuration, Mock(), Mock(), dict)
     parts = {field.name: MagicMock() for field in fields(Dispatcher)} | {"specs": specs}
     parts["privacy"].shared = parts["machine"].stages.step_rate = None
+    parts["machine"].loss_masking.covers.return_value = False
     Dispatcher(**parts).send_task(Dispatch(TaskId.parse("a/1/train/0/site-0/1"), 1))
     _, message = parts["connections"].send.call_args.args
     task = execution._training(Mock(description=Mock(train_examples=100)), message, Progress())

@@ -3,7 +3,8 @@
 The learners have evaluated the version by then, so the state machine has done the waiting for their work. The sum
 itself is like those of analyses. `rounds.evaluation.masked` decides what is in it, and `ballots` when the sites vote.
 
-If metrics are not masked, the only total is that of the result's details (`state.metric_details`), after the run.
+If metrics are not masked, there is a total of the result's details (`state.metric_details`) after the run, and one of
+each version's losses if a site has few events (`rounds.evaluation.masked_losses`).
 """
 
 import asyncio
@@ -36,6 +37,7 @@ from metisfl_controller.conductor.tables.sums.streams import SumStream, SumStrea
 from metisfl_controller.conductor.tables.table_work import TableWork
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.progress import Progress
+from metisfl_controller.rounds.evaluation import masked_losses
 from metisfl_controller.rounds.evaluation.masked import (
     REMOVED_SITE,
     TotalChoice,
@@ -68,6 +70,10 @@ _TOTALLED_BEFORE = (
 _NEEDS_EARLIER_SITES = (
     "versions have no metrics unless all sites of the study that has trained the initial model take part, because "
     "the difference from its totals would show a site's own; invite those sites, or start from another model"
+)
+_TOO_FEW_LOSSES = (
+    "its loss is in no mean: it would give a small number of events, and too few sites can add theirs to a masked "
+    "total; check that all sites have release 0.12.0 or later, and that their policies allow the loss"
 )
 _OTHER_SITES = "an earlier study has a total of this model or its initial one over other sites"
 _VOTES = "the sites that are present vote on the best version instead"
@@ -160,7 +166,8 @@ class MaskedMetrics:
         """Begin a total in the background, in place of an unfinished one."""
         if self._summing is not None:
             self._summing.cancel()
-        self._summing = self._background.start_cancellable(self._sum(command))
+        add_up = self._sum if self._machine.plan.masks_metrics else self._sum_losses
+        self._summing = self._background.start_cancellable(add_up(command))
 
     async def complete_details(self, version: int, spec: FederationSpec) -> None:
         """Store the masked total of the counts that sites have kept back from the result `version`, or why there is
@@ -219,6 +226,34 @@ class MaskedMetrics:
             lead = await self._ballots.compare(command.version, choice, partial(self._vote, offered))
             self._warn_of_gaps(command.version, choice, has_vote=lead is not None)
         self._connections.handle(m.MetricsSummed(total, lead))
+
+    async def _sum_losses(self, command: m.SumMetrics) -> None:
+        version, reports = command.version, command.reports
+        sites = masked_losses.holders(reports).keys()
+        is_possible = self._machine.loss_masking.is_possible(self._machine.plan)
+        total = None
+        if is_possible and (question := masked_losses.question_for(version, reports, self.least_sites)):
+            total = await self._add_up_losses(sites, question)
+        elif not is_possible:
+            for site in sorted(sites):
+                self._warnings.add(WarningReason.METRICS_WITHHELD, _TOO_FEW_LOSSES, learner=site, round=version)
+
+        if total:
+            means = {name: float(measured.value) for name, measured in total.items()}
+            self._connections.handle(m.LossesSummed(masked_losses.with_total(reports, means)))
+        else:
+            self._connections.handle(m.LossesSummed(masked_losses.without_total(reports, is_possible=is_possible)))
+
+    async def _add_up_losses(self, sites: Set[str], question: MetricsQuestion) -> dict[str, Measured] | None:
+        """Return the total of all `sites`, or None if one of them refuses or is lost."""
+        failures = _Failures()
+        for _ in range(_MAX_ATTEMPTS):
+            await self._wait_for_connections(sites)
+            if failures.refusing or not sites <= self._streams.open.keys():
+                break
+            if (total := await self._add_up(question.version, sites, question, failures)) is not None:
+                return total
+        return None
 
     def _warn_of_gaps(self, version: int, choice: TotalChoice, *, has_vote: bool) -> None:
         """Name the sites that the metrics lack, and those because of which the last version cannot be compared."""

@@ -39,6 +39,7 @@ from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.evaluation.interface import CurrentEvaluation, End, Finish, Resume
 from metisfl_controller.rounds.evaluation.judge import EvaluationJudge
 from metisfl_controller.rounds.evaluation.masked import TotalWait
+from metisfl_controller.rounds.evaluation.masked_losses import LossMasking
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan, quorum_of
 from metisfl_controller.rounds.policies.parameters import Validating
@@ -105,6 +106,7 @@ class Machine:
         self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
         self._judging = EvaluationJudge(self.termination, self.evaluators, self._commands.append)
         self._total = TotalWait(self._commands.append)
+        self.loss_masking = LossMasking()
         self._unjudged: SettledEvaluation | None = None
         """The open round's evaluation, while its masked total is being added up."""
         self.validation = Validation(self.evaluators, self.termination, self._commands.append)
@@ -271,11 +273,14 @@ class Machine:
                 self._training.failed(task, why)
             case m.BudgetSpent(learner):
                 self._out_of_budget(f"another training would exceed the privacy budget of {learner}")
-            case m.Evaluated():
+            case m.Evaluated(learner, _, report):
+                self.loss_masking.note(learner, report)
                 self._evaluated_by(event)
             case m.MetricsSummed(total, lead):
-                self._total.summed(total)
+                self._total.summed({"": total})  # It counts like one learner's report.
                 self.termination.lead = lead
+            case m.LossesSummed(reports):
+                self._total.summed(reports)
             case m.SummationEvent():
                 self._training.handle(event, self._now)
                 if self._training.closing:

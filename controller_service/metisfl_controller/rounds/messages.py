@@ -128,6 +128,13 @@ class MetricsSummed:
 
 
 @dataclass(frozen=True)
+class LossesSummed:
+    """The answer to the latest SumMetrics if only losses are masked: the same reports, which now await no total."""
+
+    reports: Mapping[str, EvaluationReport]
+
+
+@dataclass(frozen=True)
 class EvaluatorReady:
     """An evaluator has opened its task stream. It may be working on a task from before."""
 
@@ -276,6 +283,7 @@ Event = (
     | BudgetSpent
     | Evaluated
     | MetricsSummed
+    | LossesSummed
     | SummationEvent
     | SummationFailed
     | EvaluatorReady
@@ -441,7 +449,7 @@ class CommitRound:
 
 @dataclass(frozen=True)
 class SumMetrics:
-    """Add up the masked metrics that learners hold for a version, and report MetricsSummed."""
+    """Add up the masked metrics that learners hold for a version, and report MetricsSummed or LossesSummed."""
 
     version: int
     reports: Mapping[str, EvaluationReport]

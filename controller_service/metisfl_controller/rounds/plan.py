@@ -108,6 +108,7 @@ class Plan:
     """The learners' metrics on which the best version and the end depend, by the path of the criterion."""
 
     masks_metrics: bool = False
+    has_sites: bool = False
 
     voted_on: Criterion | None = None
     """What sites vote by while masked metrics have no total; None if the learners' metrics choose no best version."""
@@ -250,6 +251,7 @@ class Plan:
             stops_without_metrics=shows_metrics and has_language_model(spec.learner.parameters),
             accept=frozenset(spec.accept or ()),
             masks_metrics=spec.masks_metrics,
+            has_sites=any(group.external for group in spec.training_groups),
             voted_on=baseline_criterion(spec.best) if spec.masks_metrics and learners_choose else None,
             keeps_best=spec.best is not None,
             evaluates_earlier_results=spec.best is not None and spec.parent is None and not protects_metrics,

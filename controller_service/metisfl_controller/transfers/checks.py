@@ -121,6 +121,7 @@ def check_evaluation(evaluation: pb.Evaluation) -> None:
         raise UploadError(f"{evaluation.model[:80]!r} is not the name of a model")
     check_metrics(evaluation.metrics, [*evaluation.undefined_metrics, *evaluation.held.sizes])
     check_metrics([], [*evaluation.tokens, *evaluation.held.has_tokens])
+    check_metrics([], evaluation.losses.names)
     if max(evaluation.held.sizes.values(), default=0) > MAX_SUMS:
         raise UploadError(f"a metric has more than {MAX_SUMS} sums")
     if evaluation.HasField("validation"):

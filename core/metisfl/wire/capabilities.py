@@ -6,6 +6,7 @@ Both sides announce their capabilities in Join. Every accepted release (`release
 - ModelCells and UnmaskedCells, which a site's policy may withhold.
 - Attachments, which a client need not use.
 - FineScores, which is newer. A validation does without these sums if a peer lacks it.
+- MaskedLosses, which is as new. If the controller lacks it, a site with few events sends no loss.
 
 The other numbers in `controller.proto` are announced all the same. Release 0.11.0 reads some of them, and a controller
 that is too old must accept a Join, so that the learner can say which release to install. A feature that is newer than

@@ -136,6 +136,22 @@ class MetricsQuestion:
         return metrics
 
 
+class LossQuestion(MetricsQuestion):
+    """Asks for the losses that classifiers have kept back (`metisfl.metrics.events`), in a study with other metrics
+    that are not masked."""
+
+    @classmethod
+    def parse(cls, text: str) -> MetricsQuestion | None:
+        """The inverse of `to_json`. Returns None for another kind of question. Raises ValueError."""
+        match json.loads(text):
+            case {"losses": dict(question)}:
+                return cls.from_json(json.dumps(question))
+        return None
+
+    def to_json(self) -> str:
+        return json.dumps({"losses": asdict(self)})
+
+
 def _is_counted(name: str, size: int) -> bool:
     return size != MEAN and name in _COUNTED
 

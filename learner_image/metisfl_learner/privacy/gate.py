@@ -47,7 +47,7 @@ from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text
 from metisfl_learner.learner import LearnerContext
 from metisfl_learner.model_statistics import ModelStatistics
-from metisfl_learner.privacy import floors
+from metisfl_learner.privacy import floors, losses
 from metisfl_learner.privacy.budgets import Budgets, Charge, ChargedSteps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of, instruction_fields
 from metisfl_learner.privacy.metric_details import take_cells, take_details
@@ -118,6 +118,8 @@ class Gate:
         self._budgets = budgets
         self._terms: Terms | None = None
         self._examples_in_steps: int | None = None
+        self._keeps_losses = False
+        """Whether the losses of the latest evaluation were kept back. Those of a training are then kept back too."""
         self._logged_settings = ""
         self._code_files: dict[Path, str] = {}
 
@@ -168,7 +170,7 @@ class Gate:
 
         self.rules = rules
         self._terms = terms
-        if self.adds_to_totals:
+        if self.has_masks:
             self.totals.accept(terms)
 
     def accept_examples(self, examples: int, persons: int | None = None) -> None:
@@ -232,11 +234,14 @@ class Gate:
         return self._terms is not None and self._terms.masks_metrics
 
     @property
+    def has_masks(self) -> bool:
+        """Whether the learner can take part in masked totals."""
+        return self._terms is not None and self._terms.secure_aggregation is not None and not self._terms.evaluator
+
+    @property
     def adds_to_totals(self) -> bool:
-        """Whether the learner takes part in masked totals: of all its metrics, or of the details of the result's."""
-        terms = self._terms
-        has_masks = terms is not None and terms.secure_aggregation is not None and not terms.evaluator
-        return self.masks_metrics or (has_masks and not self.rules.metric_details)
+        """Whether the learner adds all its metrics to masked totals, or the details of the result's."""
+        return self.masks_metrics or (self.has_masks and not self.rules.metric_details)
 
     @property
     def protects_training_rows(self) -> bool:
@@ -584,6 +589,8 @@ class Gate:
             raise LearnerError("the group has a larger privacy budget than the federation; run `metisfl join` again")
         if self.masks_metrics:
             del report.metrics[:], report.undefined_metrics[:]
+        if self._keeps_losses:
+            losses.drop(report.metrics)
         if not self.rules.metric_details:
             take_cells(report.metrics, report.undefined_metrics)
         self.rules.policy.check_examples(report.examples)
@@ -611,11 +618,13 @@ class Gate:
         persons: NDArray[np.int64] | None = None,
         rows: int = 0,
         model_digest: Callable[[], str] = str,
+        masks_losses: bool = False,
     ) -> None:
         """Remove from an evaluation what must not be sent. `protected` says whether updates have masks, encryption or
         noise. `persons` is `Description.held_out_persons`. `rows` is needed if the evaluation counts persons instead.
         `model_digest` identifies the evaluated model, which learners with identity keys compare before they open a
-        total."""
+        total. `masks_losses` is that of the task."""
+        events = losses.held_out_events(evaluation)
         has_trusted_noise = self.private_metrics and self.rules.trusts_noise(self.budget)
         if persons is not None and not has_trusted_noise:
             withhold_metrics(evaluation, int(persons.sum()), self.rules.min_persons, warn)
@@ -641,6 +650,9 @@ class Gate:
             del evaluation.sums[:]
         if not (self.rules.metric_details or self.masks_metrics):
             self._keep_details(evaluation, persons, rows or evaluation.examples, model_digest)
+        if events is not None and not (self.masks_metrics or self.private_metrics):
+            has_few_events = events < self._least_rows(persons) and not self.rules.metric_details
+            self._keep_losses(evaluation, warn, model_digest, has_few_events=has_few_events, is_asked=masks_losses)
 
         self._withhold_tokens(evaluation)
         self._hide_small_counts(evaluation, warn, persons)
@@ -714,7 +726,7 @@ class Gate:
         Only metrics that may also be sent are kept. With the other sites' values, a total would show any further one.
         """
         details = take_details(evaluation)
-        min_count = self._min_count if persons is None else least_rows(persons, self._min_count)
+        min_count = self._least_rows(persons)
         # The other sites' exact shares could be subtracted from the total, which would give this site's.
         in_total = self.adds_to_totals
         shares = take_shares(evaluation.metrics, rows, min_count, rounds=in_total, of_tokens=evaluation.tokens)
@@ -734,13 +746,47 @@ class Gate:
         if in_total:
             self.totals.keep_details(details, model_digest())
 
+    def _keep_losses(
+        self,
+        evaluation: pb.Evaluation,
+        warn: Warn,
+        model_digest: Callable[[], str],
+        *,
+        has_few_events: bool,
+        is_asked: bool,
+    ) -> None:
+        """Keep back a classifier's losses if this site or another has few events, and offer them for a total."""
+        has_totals = self.has_masks and self._terms is not None and self._terms.adds_up_losses
+        if has_totals:
+            self._keeps_losses = has_few_events or is_asked or self.totals.has_masked_losses
+            if names := losses.names_in(evaluation):
+                evaluation.losses.CopyFrom(
+                    pb.LossOffer(names=names, kept=self._keeps_losses, few_events=has_few_events)
+                )
+        else:
+            # Updates that the coordinator can read show more than their loss does.
+            shows_updates = self._terms is not None and floors.needs_consent(self.rules, self._terms)
+            self._keeps_losses = has_few_events and not shows_updates
+        if not self._keeps_losses:
+            return
+
+        kept = losses.take(evaluation)
+        if has_totals:
+            self.totals.keep_losses(kept, model_digest())
+        elif kept.metrics:
+            warn("MetricsWithheld", losses.WITHHELD)
+
+    def _least_rows(self, persons: NDArray[np.int64] | None) -> int:
+        """Return the fewest held-out rows that are no small count of persons."""
+        return self._min_count if persons is None else least_rows(persons, self._min_count)
+
     def _hide_small_counts(self, evaluation: pb.Evaluation, warn: Warn, persons: NDArray[np.int64] | None) -> None:
         """Hide small counts in the sums of those pooled metrics that respect `table.minCount`."""
         # Go backwards, so that deleting an entry does not shift those that are still to come.
         for index, metric_sums in reversed(list(enumerate(evaluation.sums))):
             if (hide := POOLED_METRICS[metric_sums.name].without_small_counts) is None:
                 continue
-            min_count = self._min_count if persons is None else least_rows(persons, self._min_count)
+            min_count = self._least_rows(persons)
             exact = sums_of(metric_sums.name, metric_sums.values)
             released = hide(exact, min_count)
             if released is None:

@@ -4,7 +4,8 @@ Two totals can be subtracted. So the site helps to open totals for only one set 
 records this set itself, because the controller may have been modified, or restored from a backup. A federation that
 starts from a model which an earlier one has trained keeps to the earlier one's set (`metisfl.sites.totalled_models`).
 
-Votes (`metisfl.wire.votes`) can have any set of sites, but the site helps to open only one for each version.
+Votes (`metisfl.wire.votes`) can have any set of sites, but the site helps to open only one for each version. Totals of
+losses alone can have any set too, like the masked sums of updates.
 """
 
 import hashlib
@@ -30,7 +31,7 @@ from metisfl.sites.budget_file import RecordError
 from metisfl.sites.record import Record
 from metisfl.sites.totalled_models import TotalledModel, add_models, read_models
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
-from metisfl.wire.masked_metrics import KEEPS_TO_EARLIER_SITES, TOTALLED_BEFORE, Measured, MetricsQuestion
+from metisfl.wire.masked_metrics import KEEPS_TO_EARLIER_SITES, TOTALLED_BEFORE, LossQuestion, Measured, MetricsQuestion
 from metisfl.wire.masked_validation import ValidationQuestion
 from metisfl.wire.votes import VoteQuestion
 from metisfl_learner.exits import ExitCode, FatalError
@@ -43,6 +44,7 @@ from metisfl_learner.privacy.record import fatal_if_unusable
 from metisfl_learner.terms import Terms
 
 FILE = "metric-totals.json"
+_LOSSES = "losses"
 
 
 @dataclass
@@ -75,6 +77,9 @@ class _Sum:
         """Return what this total opens, each with the one scope for which it may be opened."""
         if isinstance(vote := self.question, VoteQuestion):
             return {f"votes on version {vote.version}": f"{vote.rival} {vote.metric} {sites_digest}"}
+        if isinstance(self.question, LossQuestion):
+            # Version 0 can have a total although no site has few events.
+            return {_LOSSES: ""} if self.question.version else {}
         return {"metrics": sites_digest, f"version {self.question.version}": str(self.examples)}
 
 
@@ -118,6 +123,8 @@ class MetricTotals:
         self._terms: Terms | None = None
         self._offered: tuple[pb.Evaluation, str] | None = None
         """With masked metrics: the latest evaluation, and the digest of its model."""
+        self._losses: tuple[pb.Evaluation, str] | None = None
+        """The same for the latest losses that were kept back."""
         self._sum: _Sum | None = None
         self._replying = threading.Lock()
         """A reply to a broken stream may still be running in its thread when the next step arrives."""
@@ -139,7 +146,7 @@ class MetricTotals:
         known_uids = (uid for uid in uids if uid in self._records)
         self._record = self._records.setdefault(next(known_uids, terms.federation_uid), _Record())
         self._terms = terms
-        self._offered = self._sum = None
+        self._offered = self._losses = self._sum = None
 
     def hold(self, evaluation: pb.Evaluation, min_count: int, model_digest: str) -> pb.Evaluation:
         """Keep an evaluation's metrics, and return the message that names them without any value. This writes to disk,
@@ -161,6 +168,15 @@ class MetricTotals:
         offered.held.CopyFrom(held)
         self._offered = offered, model_digest
         return message
+
+    @property
+    def has_masked_losses(self) -> bool:
+        """Whether losses of this federation were added up because a site has few events."""
+        return _LOSSES in self._record.opened
+
+    def keep_losses(self, losses: pb.Evaluation, model_digest: str) -> None:
+        """Keep a version's losses until the next evaluation."""
+        self._losses = losses, model_digest
 
     def keep_details(self, details: pb.Evaluation, model_digest: str) -> None:
         """Store a version's details, in case it becomes the result. This writes to disk."""
@@ -221,11 +237,18 @@ class MetricTotals:
     def _begin(self, task: pb.SumTask) -> _Sum:
         """Check a question, record it in the ledger, and compute the answer. Raises ValueError."""
         text = task.question
-        question = VoteQuestion.from_json(text) or ValidationQuestion.from_json(text) or MetricsQuestion.from_json(text)
+        question = (
+            LossQuestion.parse(text)
+            or VoteQuestion.from_json(text)
+            or ValidationQuestion.from_json(text)
+            or MetricsQuestion.from_json(text)
+        )
         if self._sum is not None and self._sum.task_id == task.task_id:
             raise ValueError("each query needs new keys")
         if isinstance(question, ValidationQuestion):
             offered = self._validations.of(question.version)
+        elif isinstance(question, LossQuestion):
+            offered = self._losses
         else:
             offered = self._offered or self._details.of(question.version)
         if offered is None or self._terms is None:
@@ -245,7 +268,8 @@ class MetricTotals:
             words = question.answer(unpacked(validation.sums, parse_shapes(validation.shapes))).words()
             self._ledger.total(question)
         else:
-            self._check_earlier_federations(question, model_digest)
+            if not isinstance(question, LossQuestion):
+                self._check_earlier_federations(question, model_digest)
             words = question.answer(metrics).words()
             self._ledger.total(question)
         statement = f"{model_digest} {task.question}"
@@ -290,7 +314,7 @@ class MetricTotals:
             raise ValueError(TOTALLED_BEFORE)
 
     def _record_opening(self, current: _Sum) -> None:
-        if not isinstance(current.question, VoteQuestion):
+        if not isinstance(current.question, VoteQuestion | LossQuestion):
             self._record.first_sites = self._record.first_sites or list(current.question.sites)
             self._check_earlier_federations(current.question, current.model_digest)
         self._record.opened |= current.subjects(current.sites_digest)

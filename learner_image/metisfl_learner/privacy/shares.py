@@ -6,6 +6,7 @@ A learner's code may give such a metric any name, so it is recognised by its val
 from collections.abc import Collection, MutableSequence
 
 from metisfl.metrics.bounds import bound_names, bounded_names, range_of, share_metrics
+from metisfl.metrics.events import is_loss
 from metisfl.metrics.pooled import POOLED_METRICS
 from metisfl.proto.v1 import model_pb2
 
@@ -31,7 +32,7 @@ def take_shares(
     shares = []
     for metric in list(metrics):
         total = metric.examples or rows
-        count = None if metric.name in others or metric.name.endswith("loss") else _count(metric.value, total)
+        count = None if metric.name in others or is_loss(metric.name) else _count(metric.value, total)
         if count is None:
             continue
         shares.append(model_pb2.Metric(name=metric.name, value=metric.value, examples=metric.examples))

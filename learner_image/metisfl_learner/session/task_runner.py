@@ -102,7 +102,7 @@ class TaskRunner:
         self._log = log
         self._share_errors = share_errors
         self._protection = protection
-        self._protection_of_totals = protection.for_sums() if gate.adds_to_totals else Clear()
+        self._protection_of_totals = protection.for_sums() if gate.has_masks else Clear()
         self._transfers = PersistentTransfers(client, lease)
         self._gate = gate
         self._opened = OpenedRounds(prepared.context.state_dir, prepared.context.federation_uid, log)

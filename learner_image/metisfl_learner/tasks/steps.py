@@ -144,6 +144,7 @@ class TaskSteps:
             persons=description.held_out_persons,
             rows=description.persons.test.rows if description.persons else 0,
             model_digest=digest,
+            masks_losses=self.task.masks_losses,
         )
         if outcomes:
             self.gate.release_validation(evaluation, outcomes[-1], digest)

@@ -44,6 +44,7 @@ class Dispatcher:
             message.gradient_step = self.machine.stages.step_rate is not None
             self._add_privacy_plan(message, task)
         if command.evaluate:
+            message.masks_losses = self.machine.loss_masking.covers(task.base_version, self.machine.plan)
             self.privacy.evaluates(task.base_version, task.learner)
         self.requests.fill(message, task.kind)
         if task.kind is Kind.INITIALISE:

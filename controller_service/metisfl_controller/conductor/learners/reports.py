@@ -7,7 +7,7 @@ from metisfl.metrics.pooled import sums_of
 from metisfl.metrics.tokens import UNKNOWN
 from metisfl.metrics.validation import parse_shapes, unpacked
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, OfferedMetrics
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, LossOffer, OfferedMetrics
 from metisfl_controller.rounds.values.validation import ValidationOffer
 
 
@@ -20,6 +20,7 @@ def evaluation_report(
     """
     examples_of_metrics = {metric.name: metric.examples for metric in evaluation.metrics if metric.examples}
     examples_of_sums = {sums.name: sums.examples for sums in evaluation.sums if sums.examples}
+    losses = evaluation.losses
     offered = None
     if evaluation.HasField("held"):
         message = evaluation.held
@@ -41,6 +42,7 @@ def evaluation_report(
         undefined=tuple(evaluation.undefined_metrics),
         offered=offered if is_masked else None,
         details=None if is_masked else offered,
+        losses=LossOffer(frozenset(losses.names), losses.kept, losses.few_events) if losses.names else None,
         model=evaluation.model,
         validation=_validation_offer(evaluation.validation) if evaluation.HasField("validation") else None,
     )

@@ -31,7 +31,7 @@ class BestVersionCheck:
         if self.results.best is not None or known.source is not criterion.source or not known.conclusive:
             return
         # A metric can be undefined at first, such as the precision of an untrained model.
-        is_undefined = any(criterion.metric in report.undefined for report in known.reports.values())
+        is_undefined = any(criterion.metric in report.may_follow for report in known.reports.values())
         if not is_undefined and criterion.metric not in self._reported_metrics(known.source):
             self._warn_of_unreported_metric(criterion)
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from metisfl.api.reasons import RunReason
 from metisfl.faults import Fault, check
 from metisfl.metrics.bounds import Reading, bounded_names
+from metisfl.metrics.events import is_loss
 from metisfl.metrics.pooled import CELL_METRICS
 from metisfl.sites.floors import MIN_EXAMPLES
 from metisfl.spec.termination import MetricSource
@@ -153,6 +154,8 @@ class Termination:
                         "note that an external site reports it for each version only if it allows metricDetails, or "
                         "with privacy.secureAggregation.metrics Masked"
                     )
+                elif is_loss(metric):
+                    remedy += ". A site with few events sends its loss only with masks, or if it allows metricDetails"
                 return (
                     f"{path} depends on {metric}, which {observed.source.lower()} do not report; choose one of "
                     f"{', '.join(sorted(reported))}, or {remedy}"
@@ -184,7 +187,7 @@ class Termination:
         """Return a warning about reports without any metric, unless none is expected or earlier versions had some."""
         plan = self._plan
         has_figures = self._seen[MetricSource.LEARNERS] or self.lead
-        if not reports or has_figures or any(report.undefined for report in reports):
+        if not reports or has_figures or any(report.may_follow for report in reports):
             return ""
         # An aggregator whose group has no held-out examples reports one example.
         has_examples = any(report.examples > 1 for report in reports)

@@ -28,7 +28,7 @@ _MAX_CANDIDATES = 16
 
 
 class TotalWait:
-    """Replaces the reports of an evaluation by their masked total, which then counts like one learner's report."""
+    """Lets an evaluation wait for its masked total, and then replaces its reports."""
 
     def __init__(self, emit: Callable[[m.Command], None]) -> None:
         self._emit = emit
@@ -36,7 +36,7 @@ class TotalWait:
 
     def waits_for(self, evaluation: Evaluation) -> bool:
         """Return whether an evaluation still lacks its total. The first call settles it, and asks for the total."""
-        if all(report.offered is None for report in evaluation.reports.values()):
+        if not any(report.awaits_total for report in evaluation.reports.values()):
             return False
         if evaluation is not self._evaluation:
             self._evaluation = evaluation
@@ -44,9 +44,9 @@ class TotalWait:
             self._emit(m.SumMetrics(evaluation.version, dict(evaluation.reports)))
         return True
 
-    def summed(self, total: EvaluationReport) -> None:
+    def summed(self, reports: Mapping[str, EvaluationReport]) -> None:
         if self._evaluation is not None:
-            self._evaluation.reports = {"": total}
+            self._evaluation.reports = dict(reports)
 
 
 @dataclass

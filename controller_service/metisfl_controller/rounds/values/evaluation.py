@@ -26,6 +26,15 @@ class OfferedMetrics:
 
 
 @dataclass(frozen=True)
+class LossOffer:
+    """The losses that a learner can add to a masked total, as in the message of this name."""
+
+    names: frozenset[str]
+    kept: bool = False
+    few_events: bool = False
+
+
+@dataclass(frozen=True)
 class EvaluationReport:
     """A learner's metrics of one version, over `examples` held-out examples."""
 
@@ -55,6 +64,11 @@ class EvaluationReport:
     details: OfferedMetrics | None = None
     """Set if the learner has kept back the counts behind some metrics. It adds them only to a total for the result."""
 
+    losses: LossOffer | None = None
+
+    masked_losses: Mapping[str, float] = field(default_factory=dict)
+    """The mean losses of all learners that have kept theirs back. In means, they stand for this learner's."""
+
     sites: Mapping[str, int] = field(default_factory=dict)
     """If this is the masked total of several learners: the number of held-out examples of each."""
 
@@ -62,6 +76,16 @@ class EvaluationReport:
     """The named model that was evaluated; empty for the global model."""
 
     validation: ValidationOffer | None = None
+
+    @property
+    def awaits_total(self) -> bool:
+        """Whether the learner holds values for a masked total of this version."""
+        return self.offered is not None or (self.losses is not None and self.losses.kept)
+
+    @property
+    def may_follow(self) -> set[str]:
+        """The metrics that other versions may have, even if this report gives them no value."""
+        return {*self.undefined, *(self.losses.names if self.losses else ())}
 
     @property
     def own_metrics(self) -> dict[str, float]:
@@ -151,7 +175,7 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
     The others are weighted means.
     """
     kept = kept_metrics(reports)
-    reports = _with_same_bounds([without_details(report, kept) for report in reports])
+    reports = _with_same_bounds([_with_masked_losses(without_details(report, kept)) for report in reports])
     pooled_names = {name for report in reports for name in report.sums}
     totals_by_name = totals(reports)
     pooled_values = values_of({name: total.sums for name, total in totals_by_name.items()})
@@ -168,6 +192,10 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
         means[AT_MOST] = _calibration_bound(reports)
         means[CALIBRATION] = replace(means[AT_MOST], pooled=True)  # An aggregator sends its sums instead.
     return means | private_means(totals_by_name)
+
+
+def _with_masked_losses(report: EvaluationReport) -> EvaluationReport:
+    return replace(report, metrics={**report.metrics, **report.masked_losses}) if report.masked_losses else report
 
 
 def _with_same_bounds(reports: list[EvaluationReport]) -> list[EvaluationReport]:
@@ -294,7 +322,7 @@ class Evaluation:
 
     def forget_offer(self, learner: str) -> None:
         """Drop a report whose masked metrics the learner may have lost. If it still has them, it reports again."""
-        if not self.settled and learner in self.reports and self.reports[learner].offered is not None:
+        if not self.settled and learner in self.reports and self.reports[learner].awaits_total:
             del self.reports[learner]
 
     def means(self) -> dict[str, Mean]:
@@ -309,7 +337,7 @@ def in_order_of_names(reports: Mapping[str, EvaluationReport]) -> list[Evaluatio
 
 def undefined_metrics(reports: Collection[EvaluationReport]) -> set[str]:
     """Return the metrics that may be reported for other versions, even if these reports give them no value."""
-    names = {name for report in reports for name in report.undefined}
+    names = {name for report in reports for name in report.may_follow}
     if any(report.sums for report in reports):
         names.update(POOLED_METRICS)
     kept = kept_metrics(reports)

@@ -117,6 +117,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """Roster.clipping_range, Roster.clips and TaskFailure.range_exceeded."""
     CAPABILITY_FINE_SCORES: _Capability.ValueType  # 277
     """The sum `fine` in Validation.sums (metisfl.metrics.validation)."""
+    CAPABILITY_MASKED_LOSSES: _Capability.ValueType  # 341
+    """Evaluation.losses and Task.masks_losses."""
 
 class Capability(_Capability, metaclass=_CapabilityEnumTypeWrapper):
     """Features of the protocol. `metisfl/wire/capabilities.py` says in which of them peers can differ. A client in another
@@ -212,6 +214,8 @@ CAPABILITY_WIDER_RANGES: Capability.ValueType  # 275
 """Roster.clipping_range, Roster.clips and TaskFailure.range_exceeded."""
 CAPABILITY_FINE_SCORES: Capability.ValueType  # 277
 """The sum `fine` in Validation.sums (metisfl.metrics.validation)."""
+CAPABILITY_MASKED_LOSSES: Capability.ValueType  # 341
+"""Evaluation.losses and Task.masks_losses."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
 
 class _Activity:
@@ -1670,6 +1674,7 @@ class Evaluation(_message.Message):
     MODEL_FIELD_NUMBER: _builtins.int
     VALIDATION_FIELD_NUMBER: _builtins.int
     TOKENS_FIELD_NUMBER: _builtins.int
+    LOSSES_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     model_version: _builtins.int
     examples: _builtins.int
@@ -1703,6 +1708,10 @@ class Evaluation(_message.Message):
     def tokens(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """For each metric that is a mean over tokens: their number, or 0 if it is withheld. See metisfl.metrics.tokens."""
 
+    @_builtins.property
+    def losses(self) -> Global___LossOffer:
+        """Set by a classifier in a study with masks."""
+
     def __init__(
         self,
         *,
@@ -1718,14 +1727,45 @@ class Evaluation(_message.Message):
         model: _builtins.str = ...,
         validation: Global___Validation | None = ...,
         tokens: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        losses: Global___LossOffer | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["held", b"held", "validation", b"validation"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["held", b"held", "losses", b"losses", "validation", b"validation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "held", b"held", "local_baseline", b"local_baseline", "metrics", b"metrics", "model", b"model", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "tokens", b"tokens", "undefined_metrics", b"undefined_metrics", "validation", b"validation"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "held", b"held", "local_baseline", b"local_baseline", "losses", b"losses", "metrics", b"metrics", "model", b"model", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "tokens", b"tokens", "undefined_metrics", b"undefined_metrics", "validation", b"validation"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Evaluation: _TypeAlias = Evaluation  # noqa: Y015
+
+@_typing.final
+class LossOffer(_message.Message):
+    """The losses that a learner can add to a masked total of this version. See metisfl.metrics.events."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAMES_FIELD_NUMBER: _builtins.int
+    KEPT_FIELD_NUMBER: _builtins.int
+    FEW_EVENTS_FIELD_NUMBER: _builtins.int
+    kept: _builtins.bool
+    """Their values are not in the evaluation."""
+    few_events: _builtins.bool
+    """The values would give a small count, so all learners should keep theirs back."""
+    @_builtins.property
+    def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        names: _abc.Iterable[_builtins.str] | None = ...,
+        kept: _builtins.bool = ...,
+        few_events: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["few_events", b"few_events", "kept", b"kept", "names", b"names"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LossOffer: _TypeAlias = LossOffer  # noqa: Y015
 
 @_typing.final
 class Validation(_message.Message):
@@ -1992,6 +2032,7 @@ class Task(_message.Message):
     UNCERTAIN_SETTINGS_FIELD_NUMBER: _builtins.int
     INSTRUCTION_FIELD_NUMBER: _builtins.int
     GRADIENT_STEP_FIELD_NUMBER: _builtins.int
+    MASKS_LOSSES_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     kind: Global___TaskKind.ValueType
     round: _builtins.int
@@ -2026,6 +2067,8 @@ class Task(_message.Message):
     """TRAIN: instead of training, move the model against the mean gradient of all examples, by a tenth of it. Add noise as
     large as that gradient's sampling error.
     """
+    masks_losses: _builtins.bool
+    """With `evaluate`: a classifier keeps its losses back for a masked total (Evaluation.losses)."""
     @_builtins.property
     def training(self) -> Global___Training: ...
     @_builtins.property
@@ -2115,10 +2158,11 @@ class Task(_message.Message):
         uncertain_settings: _abc.Iterable[_builtins.str] | None = ...,
         instruction: Global___Instruction | None = ...,
         gradient_step: _builtins.bool = ...,
+        masks_losses: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "instruction", b"instruction", "masking", b"masking", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "result", b"result", "sum", b"sum", "training", b"training"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "explicit_settings", b"explicit_settings", "frozen_sha256", b"frozen_sha256", "gradient_step", b"gradient_step", "granted", b"granted", "instruction", b"instruction", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "max_rounds", b"max_rounds", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "result", b"result", "round", b"round", "sum", b"sum", "task_id", b"task_id", "training", b"training", "uncertain_settings", b"uncertain_settings", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "explicit_settings", b"explicit_settings", "frozen_sha256", b"frozen_sha256", "gradient_step", b"gradient_step", "granted", b"granted", "instruction", b"instruction", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "masks_losses", b"masks_losses", "max_rounds", b"max_rounds", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "result", b"result", "round", b"round", "sum", b"sum", "task_id", b"task_id", "training", b"training", "uncertain_settings", b"uncertain_settings", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

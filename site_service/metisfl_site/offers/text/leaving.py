@@ -66,7 +66,8 @@ _TRUSTED = "the coordinator sees exact totals, also of groups that results hide,
 _LEAVES_OUT_SUBGROUP = "regressionDetails: this site leaves out a small subgroup, whose sums can follow by subtraction"
 _REFUSES_SUBGROUP = "this site refuses that model if it has a small subgroup"
 _NOT_MASKED = "not masked: the coordinator reads this site's own values, which can show counts of a few persons"
-_BOUNDED = "the loss is exact; the AUC is rounded, and an accuracy with few errors leaves only as bounds"
+_BOUNDED = "the AUC is rounded, and an accuracy with few errors leaves only as bounds"
+_LOSS = "the loss is exact, but with few events of a classifier, it leaves only in a masked total"
 _MEASURES = "Measures of how well the model does on this site's data"
 
 
@@ -248,6 +249,8 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
     names = "all that the code reports" if dataset.policy.metrics is None else ", ".join(dataset.policy.metrics)
     yield row("metrics", f"{names}; from at most {terms.most_evaluations} evaluations")
     yield row("", "exact" if dataset.policy.metric_details else _BOUNDED)
+    if not dataset.policy.metric_details:
+        yield row("", "the loss is exact" if terms.is_readable and terms.trains else _LOSS)
     if terms.table is None and dataset.share_sums and PERPLEXITY in (dataset.policy.metrics or [PERPLEXITY]):
         yield row("", "with the number of held-out tokens, if a metric is a mean over tokens")
     if terms.local_baseline:
