@@ -48,7 +48,7 @@ PEERS = {
     "metisfl_cpp": Package(
         "metisfl==1.0.0", ("grpcio", "protobuf<5"), ("python3.10", "python3.9"), excludes_python=True
     ),
-    "flower": Package("flwr==1.42.0", ("flwr[simulation]", "numpy")),
+    "flower": Package("flwr==1.47.0", ("flwr[simulation]", "numpy")),
     "nvflare": Package("nvflare==2.9.0"),
     "pfl": Package("pfl==0.6.0", excludes_python=True),
 }
