@@ -257,6 +257,14 @@ def test_a_steward_is_warned_of_more_columns_than_rows(tmp_path, rows, is_warned
     assert [warning.endswith("(3 columns, 2 rows)") for warning in warnings] == [True] * is_warned
 
 
+def test_the_columns_that_pool_their_values_alike_share_a_line():
+    pooling = {"a": "rest", "b": "x", "c": "rest", "d": None}
+    columns = [{"name": name, "type": "Category", "values": ["x", "rest"], "other": to} for name, to in pooling.items()]
+    approved, _ = study(table={"columns": columns})
+    lines = [line.partition(" count as ")[2] for line in summary._columns(approved) if "pooled" in line]
+    assert lines == ["'rest' in 'a', 'c'", "'x' in 'b'"]
+
+
 @pytest.mark.parametrize(
     ("spec", "columns", "values"),
     [

@@ -83,9 +83,9 @@ def _columns(terms: StudyTerms) -> Iterator[str]:
         yield row("columns", "not declared: the code decides what it reads")
         return
     yield row("columns", ", ".join(repr(column.name) for column in table.columns))
-    for column in table.columns:
-        if column.other is not None:
-            yield row("pooled", f"values of {column.name!r} that the study does not declare count as {column.other!r}")
+    for other in dict.fromkeys(column.other for column in table.columns if column.other is not None):
+        names = ", ".join(repr(column.name) for column in table.columns if column.other == other)
+        yield row("pooled", f"values that the study does not declare count as {other!r} in {names}")
     if table.text is not None:
         names = ", ".join(repr(column.name) for column in table.columns if column.is_text)
         limit = "frozenEncoder" if table.text.frozen_encoder else f"minTexts {table.text.min_texts_or_default}"
