@@ -16,7 +16,7 @@ from metisfl.faults import Fault
 from metisfl.spec.table import MAX_TEXT, ColumnType, comparable
 from metisfl.text import listed
 from metisfl_cli.projects.described_sites import DescribedSite, all_names
-from metisfl_cli.projects.site_tables import CONTRIBUTORS, MOST_MAPPINGS, Json, merged_column
+from metisfl_cli.projects.site_tables import MOST_MAPPINGS, Json, merged_column
 from metisfl_cli.projects.spellings import (
     may_be_spellings,
     respelling_as,
@@ -258,13 +258,22 @@ class _Drafter:
             self._noted[f"is left out, because {reason}"].append(name)
             return None
         types = self._sites_by_type(name)
+        empty = listed(site for site, column in self._columns(name).items() if column.mostly_empty)
         if "Number" not in types:
+            if empty:
+                text = f"has words, but is mostly empty at {empty}, where any values are numbers"
+                self._noted[f"{text}. Map them as in {_mapping_option('SITE', name, ['1'])}"].append(name)
             return self._category(name)
         if "Category" in types:
-            text = f"is 0 or 1 at {listed(types['Category'])}, and has other numbers elsewhere. It is read as a count"
+            text = f"is 0 or 1 at {listed(types['Category'])}, but not elsewhere. It is read as a count"
             self._noted[f"{text}. If the sites use different codes, add --category COLUMN=0,1 and map them"].append(
                 name
             )
+        if empty:
+            # Only the run's statistics show whether the sites have enough values to scale it.
+            text = f"is mostly empty at {empty}, so it is optional: the model ignores it if too few sites have values"
+            self._noted[text].append(name)
+            return {"name": name, "type": "Number", "optional": True}
         return {"name": name, "type": "Number"}
 
     def _why_unusable(self, name: str, *, is_category: bool) -> str:
@@ -293,9 +302,6 @@ class _Drafter:
             )
         if is_category or names_codes(name):
             return f"it has codes, and descriptions list no numbers. {_LIST_VALUES}"
-        empty = [site for site, column in self._columns(name).items() if _is_mostly_empty(column)]
-        if len(self.sites) - len(empty) < min(CONTRIBUTORS, len(self.sites)):
-            return f"it is mostly empty at {listed(empty)}, and too few sites remain for its masked statistics"
         return ""
 
     def _category(self, name: str) -> Json:
@@ -337,10 +343,14 @@ class _Drafter:
         return {site: {"name": name, "values": column.values or []} for site, column in self._columns(name).items()}
 
     def _sites_by_type(self, name: str) -> dict[str, list[str]]:
-        """Return the sites that describe the column with each type. An empty column has that of the other sites."""
+        """Return the sites that describe the column with each type.
+
+        A column without any value is described as numeric, so a mostly empty one does not count against others' words.
+        """
+        has_words = not self._has_only_numbers(name)
         types: dict[str, list[str]] = defaultdict(list)
         for site, column in self._columns(name).items():
-            if not _is_mostly_empty(column):
+            if not (has_words and column.mostly_empty):
                 types[column.type].append(site)
         return dict(types)
 
@@ -348,10 +358,6 @@ class _Drafter:
         """Return whether each site has numbers. It describes those as a category if it has no others than 0 and 1."""
         categories = [column for column in self._columns(name).values() if column.type == "Category"]
         return all(column.values and {"0", "1"}.issuperset(column.values) for column in categories)
-
-
-def _is_mostly_empty(column: Column) -> bool:
-    return column.type == "Number" and column.values == []
 
 
 def _values_parameter(name: str) -> str:

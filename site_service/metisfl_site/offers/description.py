@@ -49,6 +49,9 @@ class Column(_Described):
     values: list[str] | None = None
     """The values of a category that many persons have. The description does not say whether there are others."""
 
+    mostly_empty: bool = False
+    """Whether fewer than half of the rows have a number. The description does not say if any has one."""
+
 
 class Size(_Described):
     """The number of rows is `at_least` or more, and less than `below`."""

@@ -64,16 +64,9 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
         name: {"name": name, "type": drafted.get(comparable(name), {}).get("type", "Other")} for name in shown_names
     }
 
-    # Which values are frequent is an exact statistic, and some policies allow none.
+    # Which columns are mostly empty, and which values are frequent, are exact statistics. Some policies allow none.
     if policy.send_statistics and policy.differential_privacy is None:
         least_count = max(LEAST_COUNT, rules.min_count or 0)
-        # An empty list of values marks a numeric column with too few for statistics, which lack the held-out rows.
-        # It is no field of its own, because coordinators of 0.11.0 refuse unknown fields.
-        enough = min(2 * least_count, len(sheet.rows) / 2)
-        for name, column in columns.items():
-            if column["type"] == "Number" and guessed.numbers[comparable(name)] < enough:
-                column["values"] = []
-
         categories = [
             ColumnSpec.model_validate(drafted[comparable(name)] | {"name": name})
             for name in shown_names
@@ -90,6 +83,13 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
                     for code, value in enumerate(category.values or ())
                     if _are_many(rows.digests, np.flatnonzero(codes == code), least_count)
                 ]
+
+        for name, column in columns.items():
+            # A few numbers look like a category if they happen to be 0 or 1. That type would show that they are few.
+            has_few_codes = column.get("values") == [] and drafted[comparable(name)]["values"] == ["0", "1"]
+            is_numeric = column["type"] == "Number" or has_few_codes
+            if is_numeric and 2 * guessed.numbers[comparable(name)] < len(sheet.rows):
+                columns[name] = {"name": name, "type": "Number", "mostlyEmpty": True}
     return {"rows": size_of(len(sheet.rows)), "columns": list(columns.values())}
 
 

@@ -135,22 +135,20 @@ def test_values_that_no_description_lists_are_read_and_a_rare_yes_is_kept():
 
 def test_what_the_sites_do_not_share_is_left_out_and_named():
     shared = {"zip": 10_000 + ROWS % 7, "seen": [f"2020-01-{1 + row % 28:02}" for row in ROWS]}
-    empty = np.where(ROWS < 5, 1.5, np.nan)
     consortium(
-        table(**shared, weight=ROWS / 7, stage=cycle("I", "II"), centre="a", lactate=ROWS / 9, falls=cycle(0, 1)),
-        table(**shared, weight=ROWS / 7, stage=cycle("I", "II"), centre="b", lactate=ROWS / 9, falls=cycle(0, 1, 4)),
-        table(**shared, stage=cycle(1, 2), centre="c", lactate=empty, falls=cycle(0, 1, 2)),
+        table(**shared, weight=ROWS / 7, stage=cycle("I", "II"), centre="a", falls=cycle(0, 1)),
+        table(**shared, weight=ROWS / 7, stage=cycle("I", "II"), centre="b", falls=cycle(0, 1, 4)),
+        table(**shared, stage=cycle(1, 2), centre="c", falls=cycle(0, 1, 2)),
     )
     said = new()
     assert list(declared()) == ["age", "sex", "ill", "falls"]
     for note in (
         "'weight' is left out, because it is not described by c",
         "'stage' is left out, because it has words at a, b, and numbers at c",
-        "'lactate' is left out, because it is mostly empty at c",
         "'centre' is left out, because each site has its own value",
         "'zip' is left out, because it has codes",
         "'seen' is left out, because it has identifiers, dates or free text",
-        "'falls' is 0 or 1 at a, and has other numbers elsewhere",
+        "'falls' is 0 or 1 at a, but not elsewhere",
     ):
         assert note in said
     assert list(read_by_sites()["b"]["falls"]) == list(cycle(0, 1, 4))
@@ -159,8 +157,31 @@ def test_what_the_sites_do_not_share_is_left_out_and_named():
 def test_a_column_that_one_of_four_sites_leaves_empty_stays():
     full = table(lactate=ROWS / 9, ward=cycle("north", "south"))
     consortium(full, full, full, table(lactate=np.nan, ward=np.nan))
-    new()
+    assert "'ward' has words, but is mostly empty at d" in new()
     assert (declared()["lactate"], declared()["ward"]) == (None, ["north", "south", "(other)"])
+
+
+def filled(count):
+    return np.where(count > ROWS, ROWS % 7, np.nan)
+
+
+def test_a_description_does_not_tell_a_few_values_from_many():
+    def description(count, **policy):
+        describe("a", table(lactate=filled(count)), **policy)
+        return Path("sites/a.description.yaml").read_text()
+
+    assert len({description(count) for count in (0, 1, 2, 10, 21, 22, 59)}) == 1
+    assert description(60) == description(120) != description(59)
+    for policy in ({"sendStatistics": False}, {"differentialPrivacy": {"maxEpsilon": "4"}}):
+        assert description(3, **policy) == description(120, **policy)
+
+
+def test_only_mostly_empty_numbers_are_optional_so_that_a_lack_of_statistics_stops_no_run():
+    usual = table(lactate=filled(120), crp=filled(50), falls=cycle(0, 1))
+    consortium(usual, usual, table(lactate=filled(5), crp=filled(50), falls=cycle(3, np.nan, np.nan)))
+    assert "'crp' is mostly empty at a, b, c, so it is optional" in new()
+    assert [column.name for column in written().spec.table.columns if column.optional] == ["lactate", "crp", "falls"]
+    assert np.nanmax(read_by_sites()["c"]["falls"]) == 3
 
 
 @pytest.mark.parametrize("options", ["", "--classes no,yes", "--classes 'No, Yes'"])
