@@ -19,6 +19,7 @@ from metisfl.display.intervals import written_like
 from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import closing_lines
 from metisfl.faults import Fault, next_step
+from metisfl.metrics.bounds import metric_of
 from metisfl.spec import SpecError
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
@@ -300,8 +301,10 @@ def _result_metric_lines(record: RunRecord) -> list[str]:
     """Return a line for each metric of the run's result, and lines on what it can be compared with."""
     texts = metric_texts(record.result)
     unmeasured = f"not measured for version {record.document.result_version}"
+    measured = set(map(metric_of, texts))  # One version can have a metric's value, and another its bounds.
     for name, text in metric_texts(record.document).items():
-        texts.setdefault(name, unmeasured if record.has_earlier_result else text)
+        if metric_of(name) not in measured:
+            texts[name] = unmeasured if record.has_earlier_result else text
     rows = [*texts.items(), *validation_texts(record.document)]
     if baseline := trivial_baseline(record):
         value = written_like(baseline.value, by_shown_name(record.result).get(baseline.metric))

@@ -184,6 +184,13 @@ def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.Monk
         find_model(tmp_path / "absent")
 
 
+def test_the_last_versions_bounds_are_not_missed_if_the_result_has_the_value(tmp_path: Path) -> None:
+    bounds = [MetricValue(name=f"accuracy_at_{end}", value=0.5, version=4, examples=9) for end in ("least", "most")]
+    folder = RunFolder(tmp_path)
+    lines = result_lines(concluded(folder, changed(overfitted(), metrics=bounds)), folder, "")
+    assert [line.split()[:2] for line in lines if line.startswith("  accuracy")] == [["accuracy", "0.97"]]
+
+
 def test_no_metric_of_another_version_stands_in_for_the_result(tmp_path: Path) -> None:
     run = overfitted()
     newest = [MetricValue(name="rmse", value=25949.6, version=4, examples=9)]
