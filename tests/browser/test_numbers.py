@@ -10,6 +10,7 @@ import pytest
 from metisfl.api import MetricValue, RoundDocument
 from metisfl.api.changes import ChangesDocument, head, summaries
 from metisfl.display.formatting import duration, size
+from metisfl.display.intervals import supported_digits
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_reports.page import joined
 from tests.browser.conftest import Browser
@@ -134,6 +135,17 @@ def test_times_and_sizes_are_written_as_in_the_terminal(script: Script) -> None:
 )
 def test_numbers_have_four_significant_digits(script: Script, value: float | None, text: str) -> None:
     assert script("number", value) == text
+
+
+def test_estimates_are_rounded_as_in_the_terminal_and_the_tables(script: Script) -> None:
+    halves = [(value, 0.5, 0.7) for value in (5 / 8, 3 / 8, 123 / 200, 191 / 200, -5 / 8, -0.001)]
+    for value, lower, upper in [*halves, (2.5, 0, 10), (0.0625, 0.05, 0.07), (1234.5, 1230, 1232), (424, 370, 480)]:
+        assert script("supported", value, {"lower": lower, "upper": upper}) == supported_digits(value, lower, upper)[0]
+
+
+def test_a_curve_of_only_the_result_names_its_value_once(script: Script) -> None:
+    curve = {"name": "recall", "heldOut": [[3, 0.5]], "training": [], "evaluators": []}
+    assert script("describeCurve", curve, "round", 3) == "held-out recall 0.5 at round 3"
 
 
 def test_columns_of_numbers_have_their_points_in_line(script: Script) -> None:

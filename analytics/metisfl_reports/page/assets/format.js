@@ -78,5 +78,9 @@ export const withDashes = (text) => text.replace(/(?<=^|[ (/])-(?=$|[ )/])/g, "â
 export function supported(value, { lower, upper } = {}) {
   if (!(upper > lower)) return number(value);
   const places = 1 - Math.floor(Math.log10(2 * (upper - lower)) + 1e-9);
-  return (Math.round(value * 10 ** places) / 10 ** places).toFixed(Math.min(20, Math.max(0, places)));
+  if (places < 0) return (Math.round(value * 10 ** places) / 10 ** places).toFixed(0);
+  // Python writes the tables beside these values. It rounds the exact binary value, and a half to an even digit.
+  const digits = Math.min(20, places);
+  const style = { minimumFractionDigits: digits, maximumFractionDigits: digits, roundingMode: "halfEven", signDisplay: "negative", useGrouping: false };
+  return new Intl.NumberFormat("en", style).format(value.toFixed(100));
 }

@@ -55,7 +55,7 @@ export function describeCurve(curve, unit, result) {
     .map(([label, found]) => {
       const text = `${label} ${curve.name} ${describeCourse(found, unit)}`;
       // A training metric belongs to the round, and not to the version that it creates.
-      const point = found !== curve.training && found.find(([version]) => version === result);
+      const point = found !== curve.training && found.length > 1 && found.find(([version]) => version === result);
       return point ? `${text}, and ${number(point[1])} for the result` : text;
     })
     .join("; ");
