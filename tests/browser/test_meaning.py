@@ -6,6 +6,7 @@ import pytest
 
 from metisfl.api import ActivityDocument, EvaluationDocument, FederationState, MetricValue, WarningDocument
 from metisfl.api.documents import NetBenefit, ResultDocument, ValidationDocument, ValidationRow
+from metisfl.display.site_names import SiteNames
 from metisfl.metrics.intervals import Interval
 from metisfl_driver.local.results.report import write_report
 from metisfl_reports.result_files.validation import validation_files
@@ -194,7 +195,12 @@ def test_sites_are_called_by_their_labels(browser, show):
     labels = {"site1": "東京病院", "site2": "Больница", "site3": "Αθήνα"}
     made = validated([0.96, 0.8, 0.7], validation(ACCURACY, group_labels=labels))
     groups = "".join(f"  - {{name: {name}, parameters: {{siteLabel: {label}}}}}\n" for name, label in labels.items())
-    show(made.model_copy(update={"federation_yaml": made.federation_yaml + groups}))
+    made = made.model_copy(update={"federation_yaml": made.federation_yaml + groups})
+    warnings = [WarningDocument(reason="RowsDropped", learner="site2-0", message="more than at site1-0")]
+    document = SiteNames(made.federation.spec).in_document(made.document.model_copy(update={"warnings": warnings}))
+    show(made.model_copy(update={"document": document, "warnings": document.warnings}))
+    assert browser.text("#warnings li span") == " · Больница"
+    assert browser.text("#warnings li p") == "more than at 東京病院"
     assert [row[0] for row in rows(browser, "#sites")] == list(labels.values())
     assert browser.text("#sites figcaption") == "From ≈0.7 at Αθήνα to 0.96 at 東京病院."
     assert "site1" not in browser.text("#analyses")

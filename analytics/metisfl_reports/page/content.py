@@ -22,7 +22,6 @@ def settings_document(federation: Federation) -> SettingsDocument:
         has_rounds=federation.spec.kind.facts.has_rounds,
         target=_target_document(federation.spec.termination.target_metric),
         prediction=_prediction_document(federation.spec),
-        group_labels=federation.spec.group_labels or None,
         yaml=shown_yaml(federation),
     )
 

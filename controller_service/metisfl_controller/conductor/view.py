@@ -39,6 +39,7 @@ from metisfl.display.caveats import (
     token_caveats,
 )
 from metisfl.display.formatting import metric_order
+from metisfl.display.site_names import SiteNames
 from metisfl.metrics.bounds import bounded_names, without_needless_bounds
 from metisfl.metrics.pooled import CONFUSION_MATRIX, PERPLEXITY, POOLED_METRICS
 from metisfl.result import is_untrained
@@ -313,7 +314,7 @@ def _federation_document(
         _, totals = results.result_totals(document.result_version).get(MetricSource.LEARNERS, (0, {}))
         caveats += event_caveats(noisy_counts(totals))
     caveats += fault_caveats(spec.accept, document.warnings)
-    return document.model_copy(update={"caveats": caveats})
+    return SiteNames(spec).in_document(document.model_copy(update={"caveats": caveats}))
 
 
 def _mean_caveats(conductor: Conductor) -> list[Caveat]:

@@ -67,7 +67,6 @@ class SettingsDocument(_Document):
     has_rounds: bool = Field(default=True, description="False if the federation trains no model")
     target: TargetDocument | None = None
     prediction: PredictionDocument | None = None
-    group_labels: dict[str, str] | None = Field(default=None, description="The parameter siteLabel of each group")
     yaml: str = Field(description="The Federation object")
 
 

@@ -244,6 +244,9 @@ class LearnerDocument(_Document):
 
     id: str = Field(description="Name of the learner, as GROUP-ORDINAL")
     group: str = Field(description="Name of its learner group")
+    site: str | None = Field(
+        default=None, exclude_if=_is_unset, description="What results call it, if its group has the parameter siteLabel"
+    )
     connected: bool = Field(description="Whether it is connected to the controller")
     activity: str = Field(
         description="Idle, Downloading, Evaluating, Training, Uploading, Merging or Initialising; Unresponsive if "
@@ -427,6 +430,9 @@ class WarningDocument(_Document):
 
     reason: str = Field(description="Name of the problem, in CamelCase")
     learner: str = Field(default="", description="AGGREGATOR/LEARNER in a group; empty if no single learner is meant")
+    site: str | None = Field(
+        default=None, exclude_if=_is_unset, description="The `site` of that learner, if it has one"
+    )
     message: str = Field(description="Cause of the latest occurrence, in one line")
     rounds: int = Field(default=0, description="Number of rounds in which it occurred; 0 if it is not about a round")
     last_round: int = Field(default=0, description="The latest of these rounds")
@@ -434,7 +440,7 @@ class WarningDocument(_Document):
     def __str__(self) -> str:
         where = []
         if self.learner:
-            where.append(self.learner)
+            where.append(self.site or self.learner)
         if self.rounds and self.last_round:
             where.append(f"{self.rounds} rounds" if self.rounds > 1 else f"round {self.last_round}")
         if not where:
@@ -623,6 +629,11 @@ class FederationDocument(_Document):
             best=self.best.version if self.best else None,
             has_personal_tensors=self.has_personal_tensors,
         )
+
+    @property
+    def sites(self) -> dict[str, str]:
+        """The `site` of each learner and evaluator that has one, by its id."""
+        return {learner.id: learner.site for learner in (*self.learners, *self.evaluators) if learner.site}
 
     def of_result(self) -> FederationDocument:
         """Return a copy whose metrics, matrices and curves describe the run's result, if it has one yet."""

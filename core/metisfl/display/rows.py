@@ -10,6 +10,8 @@ from metisfl.spec.status import MAX_SOURCES, RowsStatus, SourceStatus
 from metisfl.text import listed
 
 _NAMED_LEARNERS = 3
+_NAME_LENGTH = 90
+"""A site's label can be of any length, and three of them must fit into `SourceStatus.learners`."""
 
 _Readers = list[LearnerDocument]
 """Learners that are shown as one entry."""
@@ -104,7 +106,7 @@ def _by_source(learners: Iterable[LearnerDocument]) -> list[_Readers]:
 def _source(readers: _Readers, dropping: Set[str] = frozenset()) -> SourceStatus:
     """`dropping` are the learners that have warned of dropped rows."""
     return SourceStatus(
-        learners=listed((reader.id for reader in readers), _NAMED_LEARNERS),
+        learners=listed(((reader.site or reader.id)[:_NAME_LENGTH] for reader in readers), _NAMED_LEARNERS),
         usable_rows=readers[0].usable_rows,
         rows_without_target=readers[0].rows_without_target,
         has_dropped_rows=any(reader.id in dropping for reader in readers) or None,

@@ -15,8 +15,8 @@ def warning_lines(warnings: Iterable[WarningDocument]) -> list[str]:
     """One line for each warning. Learners with the same warning share a line."""
     learners_by_warning: dict[WarningDocument, list[str]] = {}
     for warning in warnings:
-        without_learner = warning.model_copy(update={"learner": ""})
-        learners_by_warning.setdefault(without_learner, []).append(warning.learner)
+        without_learner = warning.model_copy(update={"learner": "", "site": None})
+        learners_by_warning.setdefault(without_learner, []).append(warning.site or warning.learner)
 
     lines = []
     for warning, names in learners_by_warning.items():

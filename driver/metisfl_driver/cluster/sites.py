@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from metisfl.api import EvaluationDocument, FederationDocument
 from metisfl.api.documents import Estimate, LearnerState, ValidationRow
-from metisfl.display.formatting import printable, state_name
+from metisfl.display.formatting import state_name
 from metisfl.display.intervals import needed_for_intervals, supported_digits, written_like
 from metisfl.metrics.intervals import OF_COUNTS
 from metisfl.text import listed, number
@@ -40,10 +40,12 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     overall = [metric for metric in document.of_result().metrics if metric.version == version]
     means = {metric.name: written_like(metric.value, metric) for metric in overall}
 
+    site_names = document.sites
     rows = [["LEARNER", "EXAMPLES", *names]]
     for evaluation, cells in zip(evaluations, cells_by_learner, strict=True):
         texts = [cells[name].text + cells[name].interval if name in cells else "-" for name in names]
-        rows.append([_with_label(document, evaluation.learner), str(evaluation.examples), *texts])
+        name = _with_site(evaluation.learner, site_names.get(evaluation.learner))
+        rows.append([name, str(evaluation.examples), *texts])
     rows.append(["(mean)", "", *(means.get(name, "-") for name in names)])
     rows.append(["(lowest)", "", *(min(column).text for column in columns)])
     rows.append(["(highest)", "", *(max(column).text for column in columns)])
@@ -70,7 +72,7 @@ def site_rows(document: FederationDocument) -> list[str]:
         if learner.train_examples or learner.test_examples:
             counts = [learner.usable_rows, learner.train_examples, learner.test_examples, learner.partitions]
             rows.append(
-                [_with_label(document, learner.id), *("-" if count is None else str(count) for count in counts)]
+                [_with_site(learner.id, learner.site), *("-" if count is None else str(count) for count in counts)]
             )
     return ["", *in_columns(rows)]
 
@@ -113,11 +115,8 @@ def site_states(document: FederationDocument) -> list[str]:
     return lines
 
 
-def _with_label(document: FederationDocument, learner: str) -> str:
-    validations = document.result.validations if document.result else []
-    labels = validations[0].group_labels if validations else None
-    label = (labels or {}).get(learner.rpartition("-")[0])
-    return f"{learner} ({printable(label)})" if label else learner
+def _with_site(learner: str, site: str | None) -> str:
+    return f"{learner} ({site})" if site else learner
 
 
 def _validated_sites(document: FederationDocument) -> dict[str, ValidationRow]:

@@ -13,9 +13,11 @@ from functools import cache, partial
 from multiprocessing.connection import Connection
 from typing import TYPE_CHECKING
 
+from metisfl.api import WarningDocument
 from metisfl.archive.manifest import FROZEN_FILE, HISTORY
 from metisfl.display.formatting import compiling
 from metisfl.display.progress_lines import ProgressLines
+from metisfl.display.site_names import SiteNames
 from metisfl.display.warnings import WIDENED_NOTE, NewWarnings
 from metisfl.extensions.loading import ExtensionError
 from metisfl.faults import fault_in
@@ -346,15 +348,19 @@ class Coordination:
             seconds=time.monotonic() - self._began,
             interrupted=interrupted,
             fault=fault_in(message),
-            warnings=list(committed.warnings) if committed else [],
+            warnings=self._named_warnings(),
             shown_warnings=self._warnings.shown,
         )
         return Ended(outcome)
 
+    def _named_warnings(self) -> list[WarningDocument]:
+        warnings = self._conductor.committed.warnings if self._conductor else ()
+        return list(map(SiteNames(self._scenario.for_controller.spec).in_warning, warnings))
+
     def _report_progress(self) -> None:
         """Send the status and any new warnings to the user's process. Note once if creating learners is slow."""
         self._send(self._status())
-        for line in self._warnings.lines(self._conductor.committed.warnings if self._conductor else ()):
+        for line in self._warnings.lines(self._named_warnings()):
             self._send(Note(line))
 
         counts = self._tally.counts

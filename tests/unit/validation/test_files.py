@@ -13,7 +13,7 @@ from metisfl_reports.publication.validation import published_validation
 from metisfl_reports.result_files.validation import validation_files
 from metisfl_reports.validation.left_out import pooled
 from metisfl_reports.validation.view import gain_text
-from tests.support.local_samples import record
+from tests.support.local_samples import learner, record
 
 INTERVAL = Interval(0.804, 0.776, 0.828, 0.08)
 
@@ -61,13 +61,14 @@ def test_the_method_says_how_more_than_two_classes_are_averaged():
     assert "unweighted mean" in " ".join(_statistics([validation("north-0", classes="abc")]))
 
 
-def site_lines(intervals, metrics, baseline, **fields):
+def site_lines(intervals, metrics, baseline, site=None, **fields):
     """The lines of `status --sites` for one site, as words."""
     sites = [ValidationRow.of("north-0", 127, None, intervals)]
     result = ResultDocument(
         version=3, sha256="", validations=[validation().model_copy(update={"sites": sites, **fields})]
     )
-    document = record(3).document.model_copy(update={"result": result})
+    north = learner("north-0").model_copy(update={"site": site})
+    document = record(3).document.model_copy(update={"result": result, "learners": [north]})
     evaluation = EvaluationDocument(
         version=3, learner="north-0", examples=127, metrics=metrics, local_baseline=baseline
     )
@@ -81,7 +82,7 @@ def test_an_auc_whose_interval_a_site_withholds_for_a_rare_class_is_marked():
 
 
 def test_a_site_s_value_has_the_same_digits_wherever_it_stands():
-    lines = site_lines({"auc": INTERVAL}, {"auc": 0.8041}, {"auc": 0.8041}, group_labels={"north": "北"})
+    lines = site_lines({"auc": INTERVAL}, {"auc": 0.8041}, {"auc": 0.8041}, site="北")
     assert lines[2] == "north-0 (北) 127 0.80 (0.78 to 0.83) 0.80"
     assert lines[4:] == ["(lowest) 0.80 0.80", "(highest) 0.80 0.80"]
 

@@ -24,7 +24,7 @@ export class SitesSection {
 
   update(state) {
     const { evaluations: reported, measured: { metrics = [], validations = [] }, inAggregate } = state;
-    const shown = JSON.stringify([reported, metrics, validations, inAggregate, state.settings?.groupLabels]);
+    const shown = JSON.stringify([reported, metrics, validations, inAggregate, reported.map(({ learner }) => state.nameOf(learner))]);
     if (shown === this.shown) return;
     this.shown = shown;
     show(find("#sites"), reported.length > 0);

@@ -111,12 +111,9 @@ export class State {
     return [...this.learners.values(), ...this.evaluators.values()];
   }
 
-  /** What the page calls a learner: its name, with the label of its group in place of the group's name. */
+  /** What the page calls a learner: the name of its site if that has one, and otherwise its own. */
   nameOf(id) {
-    const group = id.replace(/-\d+$/, ""), labels = this.settings?.groupLabels ?? {};
-    if (!Object.hasOwn(labels, group)) return id;
-    const isAlone = id === `${group}-0` && ![this.learners, this.evaluators].some((members) => members.has(`${group}-1`));
-    return isAlone ? labels[group] : labels[group] + id.slice(group.length);
+    return (this.learners.get(id) ?? this.evaluators.get(id))?.site ?? id;
   }
 
   /** Whether the run has failed. Its federation may not have ended, or may be complete. */

@@ -95,11 +95,12 @@ function showNextSteps({ ending, run }) {
 }
 
 /** The learners that are lost, or were. A report has their restarts and its timeline instead. */
-function showLosses({ lost, losses, run }) {
-  const texts = lost.map((id) => `${id} is lost`);
+function showLosses(state) {
+  const { lost, losses, run } = state;
+  const texts = lost.map((id) => `${state.nameOf(id)} is lost`);
   for (const [id, absences] of losses) {
     const total = [...absences.values()].reduce((sum, each) => sum + each);
-    if (!lost.includes(id)) texts.push(`${id} was lost ${absences.size > 1 ? `${absences.size} times, ` : ""}for ${duration(total)}`);
+    if (!lost.includes(id)) texts.push(`${state.nameOf(id)} was lost ${absences.size > 1 ? `${absences.size} times, ` : ""}for ${duration(total)}`);
   }
   const others = texts.length > MAX_NAMES ? `; and ${texts.length - MAX_NAMES} more` : "";
   setText(find("#losses"), `${texts.slice(0, MAX_NAMES).join("; ")}${others}.`);

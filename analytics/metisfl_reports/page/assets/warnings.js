@@ -28,7 +28,7 @@ export class WarningsSection {
   }
 }
 
-function warningScope({ learner, rounds, lastRound }) {
+function warningScope({ learner, site, rounds, lastRound }) {
   const when = rounds > 1 ? plural(rounds, "round") : `round ${lastRound}`;
-  return [learner, rounds && lastRound && when].filter(Boolean).map((part) => ` · ${part}`).join("");
+  return [site ?? learner, rounds && lastRound && when].filter(Boolean).map((part) => ` · ${part}`).join("");
 }

@@ -52,7 +52,8 @@ def better_alone(record: RunRecord) -> str:
     }
     if not is_better:
         return ""
-    sites = [site for site in is_better if is_better[site]]
+    names = record.document.sites
+    sites = [names.get(learner, learner) for learner in is_better if is_better[learner]]
     count = f"a better {criterion.metric} at {len(sites)} of {plural(len(is_better), 'reporting site')}"
     if sites:
         count += f": {listed(sites)}"
