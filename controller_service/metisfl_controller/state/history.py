@@ -3,7 +3,7 @@
 import json
 import sqlite3
 import sys
-from itertools import islice
+from itertools import chain, islice
 
 from metisfl.api import BestVersion, WarningDocument
 from metisfl.api.documents import ValidationDocument
@@ -15,7 +15,7 @@ from metisfl.spec.best import BestSpec, baseline_criterion
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import Mean, Total, private_means
-from metisfl_controller.rounds.values.panels import LASTING_ABSENCE, Panel
+from metisfl_controller.rounds.values.panels import LASTING_ABSENCE, Panel, is_among
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.rounds.values.votes import Vote, best_with_votes
 from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
@@ -35,7 +35,10 @@ _PASSED_OVER = "a later version may be better, but was not evaluated on the same
 
 
 class HistoryReader:
-    """Reads versions, metrics, rounds, and the other records of a run. It never writes. All methods block."""
+    """Reads versions, metrics, rounds, and the other records of a run. It never writes. All methods block.
+
+    What the controller asks in each round must not read all earlier rounds, or a long run would get ever slower.
+    """
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
@@ -128,21 +131,21 @@ class HistoryReader:
         return read_votes(self._database)
 
     def _best_by_metric(self, by: BestSpec, *, stored: bool) -> BestVersion | None:
-        comparable = self.comparable(by.source)
-        version = next((each for each in self._ranking(by, stored=stored) if each in comparable), None)
+        version = next((each for each in self._ranking(by, stored=stored) if self.is_comparable(each, by.source)), None)
         if version is None:
             return None
         values = self._values(version, by.source)
         if by.metric not in values:
             bound = by.metric + (AT_LEAST if by.goal is Goal.MAXIMISE else AT_MOST)
             return BestVersion(version=version, metric=bound, source=by.source, value=values[bound])
-        is_beaten = 0 in comparable and self._is_beaten_by_untrained(by, values[by.metric])
+        is_beaten = self._is_beaten_by_untrained(by, values[by.metric]) and self.is_comparable(0, by.source)
         remark = f"the untrained version 0 has a better {by.metric}" if is_beaten else None
         return BestVersion(version=version, metric=by.metric, source=by.source, value=values[by.metric], remark=remark)
 
     def _is_beaten_by_untrained(self, by: BestSpec, value: float) -> bool:
         untrained = self._database.execute(
-            "SELECT value FROM untrained JOIN evaluations USING (version) WHERE source = ? AND name = ? AND conclusive",
+            "SELECT value FROM untrained CROSS JOIN evaluations USING (version) "
+            "WHERE source = ? AND name = ? AND conclusive",
             (by.source, by.metric),
         ).fetchone()
         if untrained is None:
@@ -151,18 +154,26 @@ class HistoryReader:
 
     def _passes_over(self, by: BestSpec, best: int, last: int | None) -> bool:
         """Return whether a version after the `best` one was not compared with it, because evaluations are missing."""
-        measured = set(self._ranking(by, stored=False))
+        comparison = self.comparisons[by.source].current()
         # Versions from before the sites changed were compared with it at their time.
-        first = next(iter(self.comparisons[by.source].current().versions()), 0)
-        uncompared = (measured | {last or 0}) - (measured & self.comparable(by.source))
-        return any(version > best and version >= first for version in uncompared)
+        after = max(best, next(iter(comparison.versions()), 0) - 1)
+        if last is not None and last > after and not self._is_measured(by, last):
+            return True
+        repeated = [version for version in self.earlier_results[by.source].panels() if version > after]
+        return any(
+            self._is_measured(by, version) and not self.is_comparable(version, by.source)
+            for version in chain(repeated, comparison.left_out_after(after))
+        )
 
-    def comparable(self, source: MetricSource) -> set[int]:
-        """Return the versions whose metrics are compared now, including earlier results that were evaluated again."""
+    def _is_measured(self, by: BestSpec, version: int) -> bool:
+        return bool(self._ranking_of(by, f"version = {version:d}"))
+
+    def is_comparable(self, version: int, source: MetricSource) -> bool:
+        """Return whether a version's metrics are compared now. An earlier result's are once it is evaluated again."""
         comparison = self.comparisons[source].current()
-        repeated = self.earlier_results[source].panels()
-        accepted = {version for version, panel in repeated.items() if comparison.accepts(panel)}
-        return set(comparison.versions()).difference(repeated) | accepted
+        if repeated := self.earlier_results[source].panels().get(version):
+            return comparison.accepts(repeated)
+        return is_among(version, comparison.versions())
 
     def has_fuller_metrics(self, version: int, source: MetricSource, panel: Panel) -> bool:
         """Return whether a version's stored metrics cover this panel, and also sites that are only absent from it.
@@ -179,8 +190,7 @@ class HistoryReader:
 
         These are at most the oldest and the newest, so that a run that cannot evaluate them does not keep many files.
         """
-        comparable = self.comparable(source)
-        pending = [version for version in self.earlier_results[source].pending() if version not in comparable]
+        pending = [each for each in self.earlier_results[source].pending() if not self.is_comparable(each, source)]
         return sorted({*pending[:1], *pending[-1:]})
 
     def possibly_best(self, by: BestSpec) -> set[int]:
@@ -190,8 +200,9 @@ class HistoryReader:
         comparison = self.comparisons[by.source].current()
         earlier = range(next(iter(comparison.versions()), 0))
         winners = set(self.uncompared_results(by.source))
-        for versions in [self.comparable(by.source), *comparison.alternatives(), earlier]:
-            winners.update(islice((version for version in ranking if version in versions), 1))
+        winners.update(islice((version for version in ranking if self.is_comparable(version, by.source)), 1))
+        for versions in [*comparison.alternatives(), earlier]:
+            winners.update(islice((version for version in ranking if is_among(version, versions)), 1))
         if self.votes() and (best := self.best(by, stored=True)):
             winners.add(best.version)
         return winners
@@ -216,13 +227,17 @@ class HistoryReader:
 
     def _ranking(self, by: BestSpec, *, stored: bool) -> list[int]:
         """Return the versions that have a conclusive value of a metric, or its bounds, the best first."""
+        return self._ranking_of(by, "stored" if stored else "TRUE")
+
+    def _ranking_of(self, by: BestSpec, condition: str) -> list[int]:
+        """Return the ranking of the versions that meet an SQL `condition`."""
         maximise = by.goal is Goal.MAXIMISE
-        # The sign sorts the best value first. `stored >= 0` is true of all versions.
+        # The sign sorts the best value first.
         rows = self._database.execute(
             "SELECT version, name FROM versions CROSS JOIN evaluations USING (version) "
-            "WHERE stored >= ? AND source = ? AND name IN (?, ?) AND conclusive AND version NOT IN untrained "
+            f"WHERE {condition} AND source = ? AND name IN (?, ?) AND conclusive AND version NOT IN untrained "
             "ORDER BY value * ?, version",
-            (stored, by.source, by.metric, by.metric + AT_LEAST, -1 if maximise else 1),
+            (by.source, by.metric, by.metric + AT_LEAST, -1 if maximise else 1),
         ).fetchall()
         if all(name == by.metric for _, name in rows):
             return [version for version, _ in rows]

@@ -34,7 +34,7 @@ class NamedModels:
     def prune(self) -> None:
         """Remove the models of versions that are no longer stored, and the files that a killed controller has left."""
         self._database.execute(
-            "DELETE FROM named_models WHERE version IN (SELECT version FROM versions WHERE NOT stored)"
+            "DELETE FROM named_models WHERE version NOT IN (SELECT version FROM versions WHERE stored)"
         )
         self._by_version = self._read()
         needed = {model.file for models in self._by_version.values() for model in models.values()}

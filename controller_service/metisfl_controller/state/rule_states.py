@@ -167,5 +167,5 @@ class RuleStates:
 def outdated_states(database: sqlite3.Connection) -> str:
     """Return the SQL condition for the rows of `rule_states` that are no longer needed."""
     if state_format(database) >= INSTRUCTED_VERSIONS:
-        return "version IN (SELECT version FROM versions WHERE NOT stored)"
+        return "version NOT IN (SELECT version FROM versions WHERE stored)"
     return "version < (SELECT max(version) FROM rule_states)"

@@ -42,6 +42,9 @@ CREATE TABLE IF NOT EXISTS versions (
   stored     INTEGER NOT NULL DEFAULT 1
 );
 
+-- Each round looks for the few stored versions. A query needs the term `stored` itself to use this.
+CREATE INDEX IF NOT EXISTS stored_versions ON versions (version) WHERE stored;
+
 -- State of the aggregation rule for the newest version or, if the rule instructs learners, for each stored one.
 CREATE TABLE IF NOT EXISTS rule_states (
   version INTEGER PRIMARY KEY REFERENCES versions (version),

@@ -455,7 +455,7 @@ class Store:
             write_parts(self._database, version, source, ValidationParts.of(reports))
             self.history.comparisons[source].forget_from(version)
             has_earlier_metrics = best is not None and best.voters is None and best.version < version
-            if best and has_earlier_metrics and best.version not in self.history.comparable(source):
+            if best and has_earlier_metrics and not self.history.is_comparable(best.version, source):
                 earlier_results.add(best.version)
 
     def record_details(self, version: int, details: MetricDetails) -> None:

@@ -1,6 +1,7 @@
 """Decides which versions' metrics can be compared: those that were measured on the same examples. Pure."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, tokens_of
@@ -121,6 +122,16 @@ class Comparison:
             return period.versions
         return period.evaluated_by[present]
 
+    def left_out_after(self, version: int) -> Iterator[int]:
+        """Yield the later versions that are not compared now, of those since the comparison last began again."""
+        period = self._periods[-1]
+        compared = self.versions()
+        if compared is period.versions:
+            return
+        for alike in period.evaluated_by.values():
+            if alike is not compared:
+                yield from (alike[index] for index in range(bisect_right(alike, version), len(alike)))
+
     def accepts(self, panel: Panel) -> bool:
         """Return whether metrics of this panel can be compared with those of `versions`."""
         period = self._periods[-1]
@@ -140,6 +151,12 @@ class Comparison:
         period = self._periods[-1]
         panels = [period.full, *period.sizes[-1:]]
         return [self.versions(), *(period.evaluated_by.get(sizes, []) for sizes in panels), period.versions]
+
+
+def is_among(version: int, versions: Sequence[int]) -> bool:
+    """Return whether a version is in an ascending sequence, such as those of `Comparison`, without reading it all."""
+    index = bisect_left(versions, version)
+    return index < len(versions) and versions[index] == version
 
 
 def _largest(panels: Iterable[Iterable[tuple[str, int]]]) -> _Sizes:
