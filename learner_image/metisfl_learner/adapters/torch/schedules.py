@@ -4,6 +4,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from torch.optim import lr_scheduler
+
 from metisfl_learner.adapters.torch.optimizers import require_factory
 from metisfl_learner.learner import TrainingTask
 
@@ -11,6 +13,9 @@ type SchedulerFactory = Callable[[Any], Any]
 """A function from an optimiser to a scheduler of torch.optim.lr_scheduler."""
 
 type Interval = Literal["epoch", "step"]
+
+_BY_POSITION = (lr_scheduler.LambdaLR, lr_scheduler.OneCycleLR, lr_scheduler.CyclicLR)
+"""The schedulers whose next step depends only on the number of steps so far."""
 
 
 @dataclass(frozen=True)
@@ -36,6 +41,8 @@ class Schedule:
         # PyTorch warns of a scheduler that is stepped before its optimiser. Without gradients, this changes nothing.
         optimizer.zero_grad()
         optimizer.step()
+        if steps > 1 and _jump(scheduler, steps - 1):
+            steps = 1
         for _ in range(steps):
             scheduler.step()
         return scheduler
@@ -61,3 +68,19 @@ class Schedule:
             if number * steps_per_round // batches_per_round > steps:
                 scheduler.step()
                 steps += 1
+
+
+def _jump(scheduler: Any, steps: int) -> bool:
+    """Prepare a new scheduler for its next step as if it had taken `steps`, and return whether that is possible.
+
+    Taking them all would make each round slower than the one before. Only PyTorch's own classes are known well enough.
+    """
+    is_own = type(scheduler).__module__ == lr_scheduler.__name__
+    has_formula = is_own and hasattr(scheduler, "_get_closed_form_lr")
+    if not (has_formula or type(scheduler) in _BY_POSITION) or scheduler.last_epoch != 0:
+        return False
+    scheduler.last_epoch = steps
+    if has_formula:
+        for group, rate in zip(scheduler.optimizer.param_groups, scheduler._get_closed_form_lr(), strict=True):
+            group["lr"] = rate
+    return True
