@@ -217,6 +217,7 @@ class LearnerContext:
     ignored_settings: dict[str, str] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
     # A simulation passes these on to the client's next instance, so that it need not compute them again.
     kept_features: dict[tuple[str, int], Any] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
+    kept_trials: dict[object, Any] | None = field(default=None, repr=False, compare=False, kw_only=True)
 
     @property
     def values(self) -> Mapping[str, Any]:

@@ -27,8 +27,10 @@ def check_members(learner: Learner) -> None:
     """Raise TypeError if a learner has replaced a method or a mapping of its base class with something else."""
     for name in _MAPPINGS:
         _mapping(learner, name)
-    for name, signature in _inherited_methods(type(learner).__mro__).items():
-        if not _takes_arguments_of(signature, getattr(learner, name)):
+    for name, (function, signature) in _inherited_methods(type(learner).__mro__).items():
+        member = getattr(learner, name)
+        is_replaced = getattr(member, "__func__", None) is not function
+        if is_replaced and not _takes_arguments_of(signature, member):
             raise _malformed(learner, name, f"a method with the arguments ({', '.join(signature.parameters)})")
 
 
@@ -57,15 +59,15 @@ def _malformed(learner: Learner, name: str, form: str) -> TypeError:
 
 
 @cache
-def _inherited_methods(bases: tuple[type, ...]) -> dict[str, inspect.Signature]:
-    """Return the signatures, without `self`, of the public methods that this package's classes in `bases` implement."""
-    methods = {}
+def _inherited_methods(bases: tuple[type, ...]) -> dict[str, tuple[object, inspect.Signature]]:
+    """Return the public methods that this package's classes in `bases` implement, with signatures without `self`."""
+    methods: dict[str, tuple[object, inspect.Signature]] = {}
     for base in reversed(bases):
         if base.__module__.startswith("metisfl_learner."):
             for name, member in vars(base).items():
                 is_abstract = getattr(member, "__isabstractmethod__", False)
                 if inspect.isfunction(member) and not name.startswith("_") and not is_abstract:
-                    methods[name] = signature_of(member.__get__(base))
+                    methods[name] = member, signature_of(member.__get__(base))
     return methods
 
 

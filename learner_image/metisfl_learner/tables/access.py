@@ -18,6 +18,7 @@ from metisfl.metrics.private import CLIPPED_DEVIATIONS
 from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
 from metisfl_learner.tables.contribution import StatisticsNeeded
+from metisfl_learner.tables.file_memory import FileMemory, KnownFile
 from metisfl_learner.tables.group_rows import GroupRows
 from metisfl_learner.tables.row_hashes import HashedTables
 from metisfl_learner.tables.splitting import Share, Splitting
@@ -69,6 +70,9 @@ class TableAccess:
 
     kept: KeptRows = field(default_factory=dict)
     """The file that an earlier instance read before it had to wait for the statistics."""
+
+    memory: FileMemory | None = field(default=None, kw_only=True)
+    """In a simulation: what earlier instances have computed from files that have not changed since."""
 
     split_key: str = field(default="", repr=False)
     """The site's secret, which keeps others from predicting the split."""
@@ -135,6 +139,9 @@ class TableAccess:
 
     _counted: str | None = None
     """The name of the table that is in the statistics."""
+
+    _known: KnownFile = field(default_factory=KnownFile)
+    """What is known of the file that was read last."""
 
     _divided: int = 0
     """The number of tables so far that have both training rows and held-out rows."""
@@ -279,7 +286,9 @@ class TableAccess:
         from metisfl_reader.digests import row_and_person_digests
         from metisfl_reader.reading import read_rows
 
-        rows = self.kept.pop(self._key(source, options), None)
+        key = self._key(source, options)
+        self._known = self.memory.of(source, key) if self.memory else KnownFile()
+        rows = self.kept.pop(key, self._known.rows)
         if rows is None:
             recipe = recipe_of(spec)
             by_declared = spec.copies_together and not (self.splitting.by_all_cells or self.analyses)
@@ -287,6 +296,8 @@ class TableAccess:
             identify = partial(row_and_person_digests, person=spec.person, only=only)
             read: Callable[..., TableRows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
             rows = read(source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person])
+            if self.memory:
+                self.memory.keep_rows(key, rows)
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)
         return rows
@@ -435,14 +446,17 @@ class TableAccess:
 
     def _record_held_out(self, rows: TableRows, spec: TableSpec, split: TableSplit, log: ContextLogger) -> None:
         """Store which of a file's rows are held out, unless a local run would have to store that without a key."""
-        from metisfl_learner.tables.held_out_rows import HeldOutRecord
+        from metisfl_learner.tables.held_out_rows import LabelledRows
 
         state_dir = self.splitting.state_dir
         key = self.hashed.key if self.hashed else None
         if state_dir is None or self.alone or spec.target is None or (self.hashed and key is None):
             return
+        labelled = self._known.labelled or LabelledRows.of(rows, spec, key)
+        if self.memory:
+            self._known.labelled = labelled
         try:
-            HeldOutRecord.of(rows, spec, split, key).save(state_dir, self._divided)
+            labelled.held_out_in(split).save(state_dir, self._divided)
         except OSError as error:
             log.warning("the held-out rows were not recorded, so `metisfl predict --held-out` will fail: %s", error)
 
@@ -492,12 +506,17 @@ class TableAccess:
         is_counted_table = site.rows and site.split.rows.name == self._counted
         if file and is_counted_table and report_conversion(file, self.splitting.uids, site.magnitudes(), warn):
             return
+        part = hash(self.statistics), site.split.digest
+        if part in self._known.plausible_units:
+            return
         suspects = site.compare(statistics)
         inputs, outcomes = site.inputs_and_outcomes(statistics)
         if report_other_unit(inputs, outcomes, warn, names_column=self.reports_units):
             return
-        if self.reports_units:
+        if self.reports_units and suspects:
             warn_of_suspects(list(map(repr, suspects)), warn)
+        else:
+            self._known.plausible_units.add(part)
 
 
 def _path_of(source: Any) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Self
 
 import numpy as np
+from numpy.typing import NDArray
 
 from metisfl.host.files import PRIVATE, regular_file, replacing
 from metisfl.sites.row_sets import keyed_ids
@@ -47,18 +48,6 @@ class HeldOutRecord:
 
     names: Digests
 
-    @classmethod
-    def of(cls, rows: TableRows, table: TableSpec, split: TableSplit, key: bytes | None) -> Self:
-        """Name the held-out rows of a split. `rows` are those of the whole file, before rare values are pooled."""
-        assert table.target is not None
-        columns = [*input_columns(table), table.target]
-        if not (recipe := recipe_of(table)).is_plain:
-            rows = Derivation(replace(rows, digests=None), recipe, clips=True).table(columns)
-        is_labelled = ~is_missing(rows.columns[table.target])
-        names = row_names(value_digests(rows.columns, columns, len(rows.numbers))[is_labelled], key)
-        is_held_out = np.isin(rows.numbers[is_labelled], split.rows.numbers[split.test])
-        return cls(checksum(names), names[is_held_out])
-
     def save(self, state_dir: Path, index: int) -> None:
         """Write the record of a learner's table with this index. Raises OSError."""
         with replacing(state_dir / _FILE.format(index), PRIVATE) as file:
@@ -73,3 +62,26 @@ class HeldOutRecord:
             if numbers.dtype != np.uint64 or numbers.ndim != 1 or not len(numbers):
                 raise ValueError(f"{path} is damaged")
             yield cls(int(numbers[0]), numbers[1:])
+
+
+@dataclass(frozen=True, eq=False)
+class LabelledRows:
+    """The rows of a file that have a target: their numbers in the file, and their `row_names`."""
+
+    numbers: NDArray[np.intp]
+    names: Digests
+
+    @classmethod
+    def of(cls, rows: TableRows, table: TableSpec, key: bytes | None) -> Self:
+        """`rows` are those of the whole file, before rare values are pooled."""
+        assert table.target is not None
+        columns = [*input_columns(table), table.target]
+        if not (recipe := recipe_of(table)).is_plain:
+            rows = Derivation(replace(rows, digests=None), recipe, clips=True).table(columns)
+        is_labelled = ~is_missing(rows.columns[table.target])
+        names = row_names(value_digests(rows.columns, columns, len(rows.numbers))[is_labelled], key)
+        return cls(rows.numbers[is_labelled], names)
+
+    def held_out_in(self, split: TableSplit) -> HeldOutRecord:
+        is_held_out = np.isin(self.numbers, split.rows.numbers[split.test])
+        return HeldOutRecord(checksum(self.names), self.names[is_held_out])

@@ -42,6 +42,11 @@ class TableSplit:
     unused: int = 0
     """With `table.time`: the number of rows that have a target and a date, and are on neither side."""
 
+    @property
+    def digest(self) -> int:
+        """A number that tells the splits of one file apart within a process."""
+        return hash(tuple(each.tobytes() for each in (self.rows.numbers, self.train, self.counted)))
+
     @classmethod
     def of(
         cls, rows: TableRows, table: TableSpec, share: Share, key: str = "", *, by_position: bool = False

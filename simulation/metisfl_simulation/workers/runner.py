@@ -23,6 +23,7 @@ from metisfl_learner.learner import Learner, LearnerContext, Progress, Reusable,
 from metisfl_learner.state.snapshots import GlobalGenerator
 from metisfl_learner.tables.access import KeptRows
 from metisfl_learner.tables.contribution import StatisticsNeeded
+from metisfl_learner.tables.file_memory import FileMemory
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.failures import failure_of
@@ -87,6 +88,9 @@ class Runner:
         """The tables of the clients that have answered a question, until the statistics are known."""
         self._rows: KeptRows = {}
         """The files that were read for the statistics, so that tasks need not read them again."""
+        self._files = FileMemory()
+        self._trials: dict[str, dict[object, Any]] = {}
+        """How each client has found that its private gradients can be computed."""
         self._features: dict[str, dict[tuple[str, int], Any]] = {}
         """The features that clients have computed with a pretrained network."""
         self._pooling_client = pooling_client(self._spec)
@@ -367,7 +371,10 @@ class Runner:
         with self._directories.containing(state) as folder:
             learner_class = load_class(entrypoint)
             context = local_context(terms, {}, folder)
+            if context.private_training and not issubclass(learner_class, Reusable):
+                context = replace(context, kept_trials=self._trials.setdefault(learner, {}))
             context.tables.kept.update(self._rows)
+            context.tables.memory = self._files
             context.kept_features.update(self._features.get(learner, {}))
             reused_learner = None
             if pools:

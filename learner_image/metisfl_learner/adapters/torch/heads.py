@@ -109,6 +109,8 @@ class PretrainedLearner(TorchLearner):
             self._private_features = features
             self._single_examples = partial(SingleExamples, None, features.dataset, None)
             vars(self).pop("_private_gradients", None)
+            if self.context.kept_trials:
+                self.context.kept_trials.clear()
             self._set_mode(training=True)
 
     def _held_out_batches(self) -> Iterable[Any]:

@@ -648,7 +648,7 @@ class TorchLearner(ModuleLearner):
             loss=lambda outputs, targets: self._loss(outputs, targets).value,
             autocast=self._autocast,
         )
-        return PrivateGradients(gradients, examples, self._micro_batch_size)
+        return PrivateGradients(gradients, examples, self._micro_batch_size, self.context.kept_trials)
 
     def _losses(self, batch: Any) -> Iterator[Mean]:
         """Return a loss for each micro-batch of a batch. Until it is known whether the loss makes examples depend on

@@ -286,3 +286,18 @@ def audited_epsilon(private, noise):
 
 def test_an_audit_stays_below_epsilon_and_exceeds_it_without_noise(private):
     assert audited_epsilon(private, Budget(3, 1e-5).noise_for(1, 1, 1, 1)) < 3 < audited_epsilon(private, 0)
+
+
+@pytest.mark.parametrize(("middle", "batched"), [((), True), ((Centred(always=True),), False)])
+def test_a_simulated_client_tries_opacus_only_in_its_first_instance(make_context, middle, batched):
+    trials, passes, sums = {}, [], []
+    for _ in range(2):
+        model, calls = layers(*middle), []
+        model.register_forward_pre_hook(lambda *_, calls=calls: calls.append(None))
+        context = replace(make_context(), private_training=True, kept_trials=trials)
+        learner = TorchLearner(context, model, (INPUTS, LABELS), None)
+        sums.append(step(learner, clip=0.7))
+        assert learner._private_gradients.is_batched == batched
+        passes.append(len(calls))
+    assert passes[1] < passes[0] - 4
+    assert sums[1] == pytest.approx(sums[0], abs=1e-4)

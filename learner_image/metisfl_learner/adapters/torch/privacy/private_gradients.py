@@ -16,7 +16,7 @@ from metisfl.host.extras import lacking
 from metisfl_learner.adapters.torch.batch_norm import normalises_batches
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.privacy.clipping import add_clipped
-from metisfl_learner.adapters.torch.privacy.example_gradients import ExampleGradients, Gradients
+from metisfl_learner.adapters.torch.privacy.example_gradients import ExampleGradients, Gradients, Losses
 from metisfl_learner.adapters.torch.privacy.single_examples import SingleExamples, groups, joined
 from metisfl_learner.checks.notes import log_once
 from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
@@ -33,10 +33,17 @@ class PrivateGradients:
     """Computes the clipped and noisy gradients of a model, which must be in training mode. Raises ValueError if it
     cannot be trained privately."""
 
-    def __init__(self, gradients: ExampleGradients, examples: SingleExamples, part_size: int | None) -> None:
+    def __init__(
+        self,
+        gradients: ExampleGradients,
+        examples: SingleExamples,
+        part_size: int | None,
+        trials: dict[object, Losses | None] | None = None,
+    ) -> None:
         """Check the model, and choose how to compute its gradients.
 
-        `part_size` limits the examples that it gets at once.
+        `part_size` limits the examples that it gets at once. `trials` has the choices of this learner's earlier
+        instances in a simulation, and gets this one.
         """
         if missing := lacking("privacy", "opacus"):
             raise ValueError(f"differential privacy {missing}")
@@ -48,14 +55,12 @@ class PrivateGradients:
         fitting_examples = max(1, _GRADIENT_BYTES // bytes_per_example)
         self._part_size = min(part_size or len(examples), fitting_examples)
 
-        with seeded(0, gradients.parameters), _constant_buffers(gradients.model):
-            singles = _trial_examples(examples)
-            gradients.of_one(singles[0])  # Run one example in training mode, to see whether a buffer changes.
-            # A single example cannot show whether the model keeps examples apart.
-            has_several = len(singles) > 1
-            if has_several and gradients.needs_several(joined(singles), singles):
-                raise ValueError(COMPARING_LOSS)
-            self._losses = gradients.batched_losses(joined(singles), singles) if has_several else None
+        trials = {} if trials is None else trials
+        model = gradients.model
+        key = type(model).__name__, *(name for name, parameter in model.named_parameters() if parameter.requires_grad)
+        if key not in trials:
+            trials[key] = _try_batches(gradients, examples)
+        self._losses = trials[key]
         if self._losses is None:
             log_once(
                 "Opacus does not give the gradients of single examples for this model, loss and collate function, so "
@@ -130,6 +135,18 @@ class PrivateGradients:
                 yield positions, self._gradients.of_one(batch)
             else:
                 yield positions, self._gradients.of_batch(batch, rows, self._losses)
+
+
+def _try_batches(gradients: ExampleGradients, examples: SingleExamples) -> Losses | None:
+    """Return the losses with which Opacus gives the gradients of single examples, if any. Raises ValueError."""
+    with seeded(0, gradients.parameters), _constant_buffers(gradients.model):
+        singles = _trial_examples(examples)
+        gradients.of_one(singles[0])  # Run one example in training mode, to see whether a buffer changes.
+        if len(singles) == 1:  # A single example cannot show whether the model keeps examples apart.
+            return None
+        if gradients.needs_several(joined(singles), singles):
+            raise ValueError(COMPARING_LOSS)
+        return gradients.batched_losses(joined(singles), singles)
 
 
 def _trial_examples(examples: SingleExamples) -> list[Any]:
