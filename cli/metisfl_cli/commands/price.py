@@ -1,8 +1,8 @@
 """`metisfl price`."""
 
 import io
-from collections.abc import Mapping
-from contextlib import redirect_stderr, redirect_stdout
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -44,24 +44,36 @@ def price(context: click.Context, /, public: bool, **options: Any) -> None:
     from metisfl import simulate
     from metisfl_driver.local.results.baseline import trivial_baseline
     from metisfl_driver.local.results.record import read_record
+    from metisfl_simulation.sweeps.shared_imports import shared_imports
 
     metrics = {}
-    for label, epsilon in _RUNS.items():
-        click.echo(f"training with {label}", err=True)
-        with TemporaryDirectory(prefix="metisfl-price-") as scratch, sweep_errors():
-            project, output = Path(scratch, "project"), Path(scratch, "output")
-            # The user cannot act on advice about a project that is thrown away.
-            with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
-                context.invoke(new, folder=project, epsilon=epsilon, public=bool(epsilon), **options)
-                simulate(project, overrides=_EXACT_METRICS if epsilon else {}, output=output, progress=False)
-            record = read_record(output / "summary.json")
-        metrics[label] = {metric.name: metric.value for metric in record.result.metrics}
+    with TemporaryDirectory(prefix="metisfl-price-") as scratch, sweep_errors():
+        projects = {label: Path(scratch, str(number), "project") for number, label in enumerate(_RUNS)}
+        for label, epsilon in _RUNS.items():
+            with _silenced():
+                context.invoke(new, folder=projects[label], epsilon=epsilon, public=bool(epsilon), **options)
+
+        with shared_imports(next(iter(projects.values()))):
+            for label, project in projects.items():
+                click.echo(f"training with {label}", err=True)
+                output = project.with_name("output")
+                with _silenced():
+                    simulate(project, overrides=_EXACT_METRICS if _RUNS[label] else {}, output=output, progress=False)
+                record = read_record(output / "summary.json")
+                metrics[label] = {metric.name: metric.value for metric in record.result.metrics}
 
     baseline = trivial_baseline(record)
     trivial = {"r2": 0.0, "auc": 0.5} | ({baseline.metric: baseline.value} if baseline else {})
     learners = record.document.learners
     click.echo(f"{sum(each.train_examples for each in learners):,} training examples at {len(learners)} sites")
     click.echo("\n".join(price_lines(metrics, trivial)))
+
+
+@contextmanager
+def _silenced() -> Iterator[None]:
+    """Drop what the block prints. The user cannot act on advice about a project that is thrown away."""
+    with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
+        yield
 
 
 def price_lines(metrics: Mapping[str, Mapping[str, float]], trivial: Mapping[str, float]) -> list[str]:

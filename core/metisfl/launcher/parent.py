@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
 from io import BytesIO
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -37,6 +38,9 @@ _WITHOUT_THREADS = {
 }
 """These libraries would start threads when they are loaded, and a process with threads must not fork."""
 
+_shared_server: ContextVar[socket.socket | None] = ContextVar("shared_server", default=None)
+"""The fork server of `Launcher.sharing_server`."""
+
 
 def python_module(name: str, *arguments: str, python: Path | None = None) -> tuple[str, ...]:
     """Return the command that runs a module, by default with this process's interpreter."""
@@ -59,7 +63,7 @@ class Launcher:
 
     def __init__(self, grace_seconds: float = 0) -> None:
         self._children: list[Child] = []
-        self._fork_server = child.fork_server
+        self._fork_server = _shared_server.get() or child.fork_server
         self._give_up_server: Callable[[], None] = lambda: None
         self._cleanup = ExitStack()
         self._folders = self._cleanup.enter_context(ExitStack())
@@ -115,6 +119,12 @@ class Launcher:
             on_failure(last_line(output) or "the import has crashed, or takes too long")
 
         self._give_up_server = give_up
+
+    @contextmanager
+    def sharing_server(self) -> Iterator[None]:
+        """Let the launchers that this thread creates in the block fork from the server of `preload`, too."""
+        with _shared_server.set(self._fork_server):
+            yield
 
     def start(
         self,

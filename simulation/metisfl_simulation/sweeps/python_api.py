@@ -39,6 +39,7 @@ from metisfl_simulation.sweeps.folder import OUTDATED, Manifest, data_folders, d
 from metisfl_simulation.sweeps.jobs import Check, Done, Train
 from metisfl_simulation.sweeps.plan import Overrides, Run, plan_runs, read_methods, with_seed
 from metisfl_simulation.sweeps.running import JOB_STOP_SECONDS, JobProcesses, train_all
+from metisfl_simulation.sweeps.shared_imports import libraries_of, preload
 
 _TABLES = [f"table{suffix}" for suffix in TABLE_FORMATS]
 _FIGURE = "curves.svg"
@@ -192,12 +193,8 @@ class _Sweep:
             by_learner[spec.learner.entrypoint.partition(":")[0]][", ".join(run.labels.values())] = spec
 
         environment = environment_of(runs[0].definition.federation, code)
-        # A fork has one thread for linear algebra, and results can depend on that number.
-        if environment["OPENBLAS_NUM_THREADS"] == "1":
-            # Libraries of GPUs do not survive a fork.
-            shares_libraries = len(by_learner) == 1 and not visible_gpus(os.environ)
-            modules = ["preloaded", "jobs"] if shares_libraries else ["jobs"]
-            launcher.preload([f"{__package__}.{name}" for name in modules], environment, user_folders=())
+        libraries = libraries_of(runs[0].definition.federation.spec) if len(by_learner) == 1 else []
+        preload(launcher, [*libraries, f"{__package__}.jobs"], environment)
         processes = JobProcesses(launcher, environment, self._root / "sweep.log", self._lock)
         self._stack.callback(processes.close)
         for module, specs in by_learner.items():

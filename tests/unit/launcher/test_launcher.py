@@ -60,6 +60,15 @@ def test_a_child_has_its_arguments_variables_folder_and_log(launcher, environmen
     assert log.read_text().splitlines() == ["earlier", f"__main__ ['a b'] {folder} ''", "own None None"]
 
 
+def test_launchers_fork_from_a_server_while_it_is_shared(launcher, environment):
+    launcher.preload(["wave"], environment, [])
+    with launcher.sharing_server():
+        inside = Launcher()
+    code = "import sys\nsys.exit('wave' in sys.modules)"
+    with inside, Launcher() as outside:
+        assert [start(each, environment, code, fork=True).wait(HANG_SECONDS) for each in (inside, outside)] == [1, 0]
+
+
 @both_ways
 @pytest.mark.parametrize(
     ("ending", "status", "last_words"),
