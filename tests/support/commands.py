@@ -209,6 +209,7 @@ def _import_frameworks(entrypoint: str) -> None:
 def _run_module(argv: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
     os.environ.clear()
     os.environ.update(environment)
+    tempfile.tempdir = None  # The parent has cached its own folder, in which confined code cannot write.
     sys.path[:0] = filter(None, environment.get("PYTHONPATH", "").split(os.pathsep))
     if Path(sys.path[0], frozen_imports.CONTENTS).exists():  # An interpreter would import it at its start.
         sys.modules.pop("sitecustomize", None)
