@@ -624,7 +624,7 @@ class Gate:
         noise. `persons` is `Description.held_out_persons`. `rows` is needed if the evaluation counts persons instead.
         `model_digest` identifies the evaluated model, which learners with identity keys compare before they open a
         total. `masks_losses` is that of the task."""
-        events = losses.held_out_events(evaluation)
+        events = None if self.masks_metrics or self.private_metrics else losses.held_out_events(evaluation)
         has_trusted_noise = self.private_metrics and self.rules.trusts_noise(self.budget)
         if persons is not None and not has_trusted_noise:
             withhold_metrics(evaluation, int(persons.sum()), self.rules.min_persons, warn)
@@ -650,7 +650,7 @@ class Gate:
             del evaluation.sums[:]
         if not (self.rules.metric_details or self.masks_metrics):
             self._keep_details(evaluation, persons, rows or evaluation.examples, model_digest)
-        if events is not None and not (self.masks_metrics or self.private_metrics):
+        if events is not None:
             has_few_events = events < self._least_rows(persons) and not self.rules.metric_details
             self._keep_losses(evaluation, warn, model_digest, has_few_events=has_few_events, is_asked=masks_losses)
 

@@ -12,7 +12,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.pooling import PooledMetrics
-from tests.integration.sending.test_metric_details import ALLOWING, OWN, PLAIN, SITE, join, status_of, study, values
+from tests.support.external_sites import ALLOWING, OWN, PLAIN, SITE, join, status_of, study, values
 from tests.support.in_process import controller
 from tests.support.masked_runs import warnings_of
 from tests.support.site_policies import entries
