@@ -32,6 +32,7 @@ from metisfl.disclosure.persons import least_rows
 from metisfl.faults import Warn
 from metisfl.logs import ContextLogger
 from metisfl.metrics import calibration
+from metisfl.metrics.events import is_loss
 from metisfl.metrics.pooled import AUC, CALIBRATION, PERPLEXITY, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS, as_squared_errors
 from metisfl.metrics.tokens import UNKNOWN
@@ -678,6 +679,10 @@ class Gate:
         shows_own = self.rules.share_metrics and not self.masks_metrics
         allows = self.rules.policy.allows_metric
 
+        def allows_own(metric: str) -> bool:
+            # Even a rounded loss could be subtracted from the total of the losses.
+            return shows_own and allows(metric, masked=False) and not (self._keeps_losses and is_loss(metric))
+
         # The publication of a study without a table has the usual limit.
         min_count = self._min_count if self._terms and self._terms.table else max(self._min_count, MIN_COUNT)
         message = validation_message(
@@ -685,7 +690,7 @@ class Gate:
             min_count,
             allows_cells=self.rules.metric_details,
             allows_sums=lambda metric: self.rules.share_sums and allows(metric, masked=needs_masks),
-            allows_own=lambda metric: shows_own and allows(metric, masked=False),
+            allows_own=allows_own,
             offers_fine_scores=bool(self._policy.fine_scores and self._terms and self._terms.reads_fine_scores),
         )
         if needs_masks:

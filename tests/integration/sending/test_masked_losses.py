@@ -105,6 +105,16 @@ async def test_sites_send_their_own_losses_if_none_hides_a_small_count(tmp_path,
         assert training_losses(tmp_path, site) == ROUNDS
 
 
+@pytest.mark.parametrize(("events", "has_own_loss"), [((4, 20, 30), False), ((11, 20, 30), True)])
+async def test_no_interval_has_a_loss_that_could_be_subtracted_from_the_total(tmp_path, events, has_own_loss):
+    validating = SITE | {"policy": PolicySpec(intervals=True, masked_metrics=["calibration"])}
+    status = await run(tmp_path, events, [validating] * 3, rounds=2)
+
+    own = status["result"]["validations"][0]["sites"][2]["metrics"]
+    assert "observed_expected" in own
+    assert ("log_loss" in own) == has_own_loss
+
+
 async def test_all_learners_that_train_are_in_the_total(tmp_path):
     events = (4, 20, 30, 12)
     privacy = {"secureAggregation": {"type": "Masks", "minContributors": 4}}
