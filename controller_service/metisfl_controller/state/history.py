@@ -7,7 +7,8 @@ from itertools import chain, islice
 
 from metisfl.api import BestVersion, WarningDocument
 from metisfl.api.documents import ValidationDocument
-from metisfl.local_baseline import BaselineRound, Criterion, best_round
+from metisfl.local_baseline import BaselineRound, Criterion
+from metisfl.metrics.baseline_round import best_reported_round
 from metisfl.metrics.bounds import AT_LEAST, AT_MOST, Reading
 from metisfl.metrics.pooled import sums_of
 from metisfl.metrics.private import NOISY_COUNTS
@@ -298,9 +299,7 @@ class HistoryReader:
             "SELECT learner, examples, version, baseline FROM learner_evaluations WHERE baseline != '{}'"
         ):
             rounds.setdefault((learner, examples), []).append(BaselineRound(version, json.loads(metrics)))
-        # The rounds whose metric has only bounds are often the best ones, so the loss decides there.
-        bounded = {key for key in rounds if any(criterion.metric + AT_LEAST in each.metrics for each in rounds[key])}
-        return {key: best_round(found, Criterion() if key in bounded else criterion) for key, found in rounds.items()}
+        return {key: best_reported_round(found, criterion) for key, found in rounds.items()}
 
     def observed(self, before: int) -> list[Observed]:
         """Conclusive metrics of versions before this one, oldest first."""
