@@ -23,7 +23,10 @@ YES_NO_PAIRS = (("no", "yes"), ("false", "true"), ("n", "y"), ("0", "1"))
 
 _CONVERSIONS = ("factor", "offset")
 _COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels", "dates", "timezone", *_CONVERSIONS)
-_HARMLESS = ("limit", "summaries", "evaluateOn")
+_EVALUATE_ON = "evaluateOn"
+"""An option of evaluators, which applies after the file is read."""
+
+_HARMLESS = ("limit", "summaries", _EVALUATE_ON)
 """Options that cannot drop or change a row or a value because of its content. The first two only decide whether a file
 is refused, and the last chooses between all rows and the held-out ones."""
 
@@ -180,7 +183,7 @@ class FileOptions:
         file_options = [option_field.name for option_field in fields(self) if option_field.name != "columns"]
         overridden = self
         for key, text in parameters.items():
-            if not key.startswith(PREFIX):
+            if not key.startswith(PREFIX) or key == PREFIX + _EVALUATE_ON:
                 continue
             option, _, column = key.removeprefix(PREFIX).partition(".")
             change: dict[str, Any] = {option: text}

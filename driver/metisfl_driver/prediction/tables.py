@@ -16,7 +16,6 @@ from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.far_inputs import FarInputs, Moments
 from metisfl_driver.prediction.given_data import Examples
 from metisfl_driver.prediction.missing_inputs import MissingInputs
-from metisfl_learner.tables.splitting import EVALUATE_ON
 from metisfl_reader.cells import Cells, Sheet
 from metisfl_reader.clipping import clip, without_bounds
 from metisfl_reader.derivation import Derivation
@@ -60,9 +59,8 @@ class TableReader:
 
     @cached_property
     def file_options(self) -> FileOptions:
-        parameters = {name: value for name, value in self.parameters.items() if name != EVALUATE_ON}
         try:
-            return FileOptions(**self.options).overridden_by(parameters)
+            return FileOptions(**self.options).overridden_by(self.parameters)
         except TableError as error:
             raise PredictionError(f"{error}{self._advice(str(error))}") from None
 

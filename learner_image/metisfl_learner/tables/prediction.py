@@ -13,7 +13,6 @@ from metisfl.spec.derived import Recipe, input_columns, recipe_of
 from metisfl.tables.preparation import Preparation
 from metisfl.wire.model_files import PREPARATION_FILE, read_preparation
 from metisfl_learner.tables.new_rows import NewRows
-from metisfl_learner.tables.splitting import EVALUATE_ON
 from metisfl_reader.clipping import CLIPPED, read_clipped
 from metisfl_reader.derivation import Derivation
 from metisfl_reader.errors import TableError
@@ -81,8 +80,7 @@ def _prepare_new_rows(
     table = preparation.table
 
     log = logs.logger(__name__).warning
-    file_parameters = {name: value for name, value in (parameters or {}).items() if name != EVALUATE_ON}
-    file_options = FileOptions(**options).overridden_by(file_parameters)
+    file_options = FileOptions(**options).overridden_by(parameters or {})
     training_recipe = recipe_of(table)
     recipe = Recipe(table=training_recipe.table, derived=training_recipe.derived)  # It lacks `spec.where`.
     inputs = input_columns(table)

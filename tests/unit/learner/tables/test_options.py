@@ -14,6 +14,7 @@ from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.terms import Terms
 from metisfl_reader.errors import TableError
+from metisfl_reader.options import FileOptions
 from tests.unit.learner.tables.sites import category, context_for, read, text_file, workbook
 
 CHOL = {"name": "chol", "min": "50", "max": "700"}
@@ -192,6 +193,12 @@ def test_a_federation_cannot_drop_rows_or_values_under_a_policy(option):
 
 def test_a_federation_may_set_harmless_options_under_a_policy():
     check_policy({"table.limit": "8", "table.summaries": "none", "table.evaluateOn": "all"}, {})
+
+
+def test_an_evaluators_choice_of_rows_does_not_change_how_a_file_is_read():
+    assert FileOptions().overridden_by({"table.evaluateOn": "heldOut", "table.decimal": ","}) == FileOptions(
+        decimal=","
+    )
 
 
 @pytest.mark.parametrize("units", [",-,-", "-,-,-", "-,,", " ,–,"])
