@@ -6,6 +6,7 @@ from itertools import zip_longest
 
 from metisfl.api.documents import FederationDocument, LearnerDocument, MetricValue
 from metisfl.api.warnings import WarningReason
+from metisfl.display.formatting import evaluators_name
 from metisfl.spec.status import MAX_SOURCES, RowsStatus, SourceStatus
 from metisfl.text import listed
 
@@ -69,6 +70,15 @@ def partial_coverage(document: FederationDocument, metrics: Iterable[MetricValue
     held_out = sum(learner.test_examples for learner in document.learners if learner.contributions)
     examples = {metric.name: metric.examples for metric in (document.metrics if metrics is None else metrics)}
     return coverage_of(examples, held_out)
+
+
+def evaluators_coverage(document: FederationDocument) -> dict[str, str]:
+    """Describe the metrics that lack examples of the evaluators of their version, by their names in a summary."""
+    coverage: dict[str, str] = {}
+    for metric in document.evaluator_metrics:
+        held_out = sum(each.test_examples for each in document.evaluators if each.version == metric.version)
+        coverage |= coverage_of({evaluators_name(metric.name): metric.examples}, held_out)
+    return coverage
 
 
 def coverage_of(examples: Mapping[str, int], held_out: int) -> dict[str, str]:

@@ -37,7 +37,8 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     cells_by_learner = [_site_cells(evaluation, sites.get(evaluation.learner)) for evaluation in evaluations]
     names = list(dict.fromkeys(name for cells in cells_by_learner for name in cells))
     columns = [[cells[name] for cells in cells_by_learner if name in cells] for name in names]
-    overall = [metric for metric in document.of_result().metrics if metric.version == version]
+    result = document.of_result()
+    overall = [metric for metric in result.metrics or result.evaluator_metrics if metric.version == version]
     means = {metric.name: written_like(metric.value, metric) for metric in overall}
 
     site_names = document.sites

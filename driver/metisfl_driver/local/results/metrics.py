@@ -7,7 +7,7 @@ from itertools import chain
 from metisfl.api import FederationDocument, MetricValue, ModelDocument, RoundDocument
 from metisfl.display.formatting import NOISE_ERROR, evaluators_name, printable
 from metisfl.display.intervals import metric_title, supported_digits
-from metisfl.display.rows import partial_coverage
+from metisfl.display.rows import evaluators_coverage, partial_coverage
 from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
 from metisfl.spec.termination import MetricSource
 from metisfl.text import number, plural
@@ -47,7 +47,7 @@ def how_combined(metric: MetricValue) -> str:
 
 def metric_texts(document: FederationDocument, *, says_if_pooled: bool = True) -> dict[str, str]:
     """Describe each metric by its shown name: its value, error and version, and the held-out examples that it lacks."""
-    coverage = partial_coverage(document)
+    coverage = partial_coverage(document) | evaluators_coverage(document)
     texts = {}
     for name, metric in by_shown_name(document).items():
         error = f" ± {metric.error:.2g}" if metric.error else ""

@@ -14,7 +14,7 @@ from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.outcome import Outcome, result_lines
 from metisfl_driver.local.results.record import RunRecord, upgraded
 from metisfl_driver.local.run import conclude, interrupted
-from tests.support.local_samples import by_evaluators, federation_document, learner, overfitted, record, rounds
+from tests.support.local_samples import by_evaluators, federation_document, judged, learner, overfitted, record, rounds
 
 
 def changed(run: RunRecord, **fields: object) -> RunRecord:
@@ -189,6 +189,18 @@ def test_the_last_versions_bounds_are_not_missed_if_the_result_has_the_value(tmp
     folder = RunFolder(tmp_path)
     lines = result_lines(concluded(folder, changed(overfitted(), metrics=bounds)), folder, "")
     assert [line.split()[:2] for line in lines if line.startswith("  accuracy")] == [["accuracy", "0.97"]]
+
+
+def test_a_mean_that_lacks_an_evaluator_says_so(tmp_path: Path) -> None:
+    run = judged()
+    (judge,) = run.document.evaluators
+    line = "  evaluators' accuracy 0.75 (version 3), mean over sites"
+    folder = RunFolder(tmp_path)
+    assert line in result_lines(concluded(folder, run), folder, "")
+
+    evaluators = [judge, judge.model_copy(update={"id": "judge-1", "test_examples": 40})]
+    run = run.model_copy(update={"document": run.document.model_copy(update={"evaluators": evaluators})})
+    assert f"{line}, on 360 of 400 held-out examples" in result_lines(concluded(folder, run), folder, "")
 
 
 def test_no_metric_of_another_version_stands_in_for_the_result(tmp_path: Path) -> None:
