@@ -158,6 +158,16 @@ def test_the_figures_are_those_of_the_best_version(browser: Browser, show: Shown
     assert browser.run("return document.querySelectorAll('#curves line.result').length") == 2
 
 
+def test_what_is_pooled_only_for_the_result_is_in_no_curve(browser: Browser, show: Shown) -> None:
+    run = overfitted()
+    totals = [MetricValue(name=name, value=0.123, version=2, examples=360, pooled=True) for name in ("accuracy", "f1")]
+    show(run.model_copy(update={"models": [run.models[0].model_copy(update={"metrics": totals})]}))
+    assert browser.text("#figures").count("0.123") == 2
+    assert "accuracy" in browser.text("#curves")
+    assert "0.123" not in browser.text("#curves")
+    assert "f1" not in browser.text("#curves")
+
+
 def test_a_figure_says_if_a_site_has_not_evaluated_the_result(browser: Browser, show: Shown) -> None:
     run = overfitted()
     evaluated = upgraded(run).result.metrics[0].examples

@@ -30,9 +30,15 @@ export function curves(state) {
     .filter((curve) => curve.training.length || curve.heldOut.length || curve.evaluators.length);
 }
 
-/** The `metrics` or `evaluatorMetrics` of all versions. If a version was evaluated again, the newer values count. */
-export function allMetrics({ rounds, models, federation }, key) {
-  const metrics = [...rounds, ...models, federation ?? {}].flatMap((document) => document[key] ?? []);
+/**
+ * The `metrics` or `evaluatorMetrics` of all versions. If a version was evaluated again, the newer values count.
+ * What external sites add up only for the result is left out, because no other version can be compared with it.
+ */
+export function allMetrics({ rounds, models, federation, result }, key) {
+  const kind = ({ name, pooled }) => `${Boolean(pooled)} ${name}`;
+  const ofRounds = new Set(rounds.flatMap((round) => round[key] ?? []).map(kind));
+  const metrics = [...rounds, ...models, federation ?? {}].flatMap((document) => document[key] ?? [])
+    .filter((metric) => metric.version !== result?.version || !ofRounds.size || ofRounds.has(kind(metric)));
   return [...new Map(metrics.map((metric) => [`${metric.version} ${metric.name}`, metric])).values()];
 }
 
