@@ -192,6 +192,6 @@ def test_the_tutorial_gives_each_hospital_a_model_with_the_default_protections(t
     assert rmse < predictions["birthweight"].std(), "the model beats the hospital's own mean"
 
     held_out = pd.read_csv(tmp_path / HOSPITALS[0] / "held-out.csv")
-    assert f"on {len(held_out)} held-out examples" in printed
+    assert f"on your {len(held_out)} held-out examples" in printed
     rmse = ((held_out["prediction"] - held_out["birthweight"]) ** 2).mean() ** 0.5
     assert float(re.search(r"rmse (\S+) together,", printed)[1]) == pytest.approx(rmse, abs=1)
