@@ -186,7 +186,8 @@ class WarningReason(StrEnum):
     """A learner does not use some of its rows. Your own code can report this; the built-in readers log such rows."""
     VALUES_MISSING = "ValuesMissing"
     """More than half of the values in a column of a site's table are missing, or all count as `other`. A column that
-    is empty at a site causes `ValuesWithheld` instead, if statistics are collected."""
+    is empty at a site causes `ValuesWithheld` instead, if statistics are collected. An `optional` input only needs
+    table.minCount values."""
     VALUES_DIFFER = "ValuesDiffer"
     """A site's values in a numeric column look like those of the other sites in another unit, although it may just be
     larger or have other cases. A site with a policy sends this only with `table.reportUnits`."""

@@ -50,7 +50,11 @@ def report_missing(
     if missing:
         log(f"{file}: missing values in {rows} rows: {listed(missing, 500)}")
     counts |= {name: np.count_nonzero(is_missing(split.rows.columns[name])) for name in required_columns(table)}
-    sparse = [f"'{name}'" for name, count in counts.items() if 2 * count > rows and name not in unreported]
+    # The study expects gaps in an optional column. One with hardly any values may have another heading here.
+    declared = recipe_of(table).columns
+    optional = [column.name for column in table.inputs if declared[column.name].optional]
+    quiet = {*unreported, *(name for name in optional if rows - counts[name] >= table.min_count)}
+    sparse = [f"'{name}'" for name, count in counts.items() if 2 * count > rows and name not in quiet]
     if sparse:
         warn("ValuesMissing", f"more than half of the values are missing in these columns: {listed(sparse, 30)}")
 

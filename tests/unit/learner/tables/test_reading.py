@@ -209,6 +209,15 @@ def test_a_column_that_is_mostly_empty_causes_a_warning(file: Any) -> None:
     assert [(each.reason, each.message[-7:]) for each in context.warnings.latest] == [("ValuesMissing", "'Größe'")]
 
 
+@pytest.mark.parametrize(("values", "warnings"), [(11, []), (10, ["ValuesMissing"])])
+def test_an_optional_column_causes_a_warning_only_if_it_has_hardly_any_values(
+    file: Any, values: int, warnings: list[str]
+) -> None:
+    context = context_of([{"name": "crp", "min": "0", "max": "9", "optional": True}, {"name": "y"}], target="y")
+    context.table(file("crp,y\n" + "5,1\n" * values + ",2\n" * 40), held_out=0)
+    assert [each.reason for each in context.warnings.latest] == warnings
+
+
 def test_declared_bounds_scale_and_fill(file: Any) -> None:
     x, _ = context_of(scaling="Range", target="relapse").table(file(CLEAN), held_out=0).train
     np.testing.assert_allclose(x[:, 0], np.array(X)[:, 0] / 1500 - 1, rtol=1e-6)
