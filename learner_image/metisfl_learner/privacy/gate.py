@@ -590,7 +590,8 @@ class Gate:
             raise LearnerError("the group has a larger privacy budget than the federation; run `metisfl join` again")
         if self.masks_metrics:
             del report.metrics[:], report.undefined_metrics[:]
-        if self._keeps_losses:
+        # After a restart, a training can come before the first evaluation.
+        if self._keeps_losses or self.totals.has_masked_losses:
             losses.drop(report.metrics)
         if not self.rules.metric_details:
             take_cells(report.metrics, report.undefined_metrics)

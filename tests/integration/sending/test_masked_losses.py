@@ -1,6 +1,7 @@
 """A site with few events sends no loss of its own, with a real controller and real sessions in this process."""
 
 import asyncio
+import threading
 import time
 
 import numpy as np
@@ -16,6 +17,7 @@ from tests.support.external_sites import ALLOWING, OWN, PLAIN, SITE, join, statu
 from tests.support.in_process import controller
 from tests.support.masked_runs import warnings_of
 from tests.support.site_policies import entries
+from tests.support.waiting import until
 
 ROWS, ROUNDS = 200, 6
 
@@ -130,6 +132,36 @@ async def test_sites_go_on_keeping_their_losses_after_a_restart(tmp_path):
     assert versions_with("loss", tmp_path, 2) == {0}
 
 
+async def test_a_site_that_restarts_in_the_middle_of_a_round_sends_no_training_loss(tmp_path):
+    learner = with_events(4, 20, 30)
+    is_stopped = threading.Event()
+
+    class Interrupted(learner):
+        def train(self, weights, task):
+            if task.round == 3:
+                is_stopped.wait()
+            return super().train(weights, task)
+
+    def has_version_2(status):
+        return any(metric["version"] == 2 for metric in status["metrics"])
+
+    async with controller(tmp_path, study(3, rounds=3)) as addresses, asyncio.TaskGroup() as group:
+        first = group.create_task(join(addresses, tmp_path, 0, SITE, Interrupted))
+        for site in (1, 2):
+            group.create_task(join(addresses, tmp_path, site, SITE, learner))
+        try:
+            # The controller does not ask again for the evaluation that it has.
+            await until(lambda: status_of(addresses), accept=has_version_2)
+            first.cancel()
+        finally:
+            is_stopped.set()
+        await asyncio.wait([first])
+        await join(addresses, tmp_path, 0, SITE, learner)
+
+    assert len(entries(tmp_path / "0", "update")) >= 3
+    assert training_losses(tmp_path, 0) == 0
+
+
 async def test_the_earlier_result_is_compared_again_when_a_site_is_added(tmp_path):
     await run(tmp_path, (4, 20, 30))
     events = (4, 20, 30, 5)
@@ -175,6 +207,20 @@ async def test_an_evaluator_with_few_events_sends_no_loss(tmp_path, caplog):
     assert {metric["name"] for metric in status["result"]["evaluatorMetrics"]} == {"auc"}
     assert ("MetricsWithheld", "judge-0") in warnings_of(status)
     assert "small number of events" in caplog.text
+
+
+async def test_an_evaluator_that_is_not_in_the_mean_loss_causes_one_warning(tmp_path):
+    groups = [{"name": "site", "replicas": 1}, {"name": "judge", "role": "Evaluator", "replicas": 2}]
+    async with controller(tmp_path, study(1, 1, privacy=PLAIN, learnerGroups=groups)) as addresses:
+        judges = [
+            join(addresses, tmp_path / "judge", judge, SITE, with_events(events, events), group="judge")
+            for judge, events in enumerate((4, 30))
+        ]
+        await asyncio.gather(join(addresses, tmp_path, 0, OWN, with_events(4)), *judges)
+        status = await status_of(addresses)
+
+    assert "loss" in {metric["name"] for metric in status["result"]["evaluatorMetrics"]}
+    assert [reason for reason, learner in warnings_of(status) if learner == "judge-0"] == ["MetricsWithheld"]
 
 
 async def test_a_controller_that_cannot_add_up_losses_gets_none(tmp_path, monkeypatch):

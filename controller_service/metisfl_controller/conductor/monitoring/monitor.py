@@ -41,6 +41,7 @@ _DEFAULT_MESSAGES: dict[str, str] = {
     WarningReason.LEARNER_STATE_LOST: "state that it keeps between rounds has started anew; the site's log names it",
     WarningReason.VALUES_CLIPPED: "values of its update were clipped to privacy.secureAggregation.clippingRange",
     WarningReason.COLUMN_CONSTANT: "a column has the same value in all of its rows; the site's log names it",
+    WarningReason.VALUES_MISSING: "a column is mostly empty, or all its values count as other; the site's log names it",
     WarningReason.METRICS_WITHHELD: "it withholds metrics, so the federation's may not cover its held-out examples; "
     "the site's log says why",
     WarningReason.MODEL_UNCHANGED: "training did not change the model that it has merged; check the learning rate",
@@ -260,7 +261,7 @@ class Monitor:
             has_all_metrics = names <= report.metrics.keys()
             # An aggregator whose group has no held-out examples reports one example and no metrics.
             has_evaluated = bool(report.metrics) or report.examples > 1
-            has_said_so = not report.metrics and self._warnings.get(WarningReason.METRICS_WITHHELD, learner)
+            has_said_so = self._warnings.get(WarningReason.METRICS_WITHHELD, learner)
             if has_evaluated and not has_all_metrics and not has_said_so:
                 reported = (report.metrics, bounded_names(report.metrics), report.sums, report.undefined)
                 missing = sorted(names.difference(*reported))

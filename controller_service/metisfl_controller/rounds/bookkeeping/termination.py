@@ -168,7 +168,9 @@ class Termination:
         whether the target is reached; empty otherwise."""
         for watch in self._new_watches():
             reported = self._metric_names.get(watch.source)
-            if reported is not None and watch.metric not in reported:
+            # If a site has few events, the first loss is that of version 1.
+            is_too_early = is_loss(watch.metric) and self._seen[watch.source].keys() == {0}
+            if reported is not None and watch.metric not in reported and not is_too_early:
                 names = ", ".join(metric_name(name, watch.source) for name in sorted(reported)) or "none"
                 return (
                     f"termination depends on {metric_name(watch.metric, watch.source)}, which has not been "

@@ -131,6 +131,14 @@ def test_a_criterion_with_an_unreported_metric_causes_a_warning() -> None:
     assert termination.remark == ""
 
 
+def test_no_remark_about_a_loss_that_only_the_first_version_lacks() -> None:
+    termination = Termination(plan_with(plateau=Plateau("loss", 4, Goal.MINIMISE)))
+    termination.observe(Observed(MetricSource.LEARNERS, 0, {"auc": 0.5}))
+    assert termination.remark == ""
+    termination.observe(Observed(MetricSource.LEARNERS, 1, {"auc": 0.6}))
+    assert "depends on loss, which has not been reported" in termination.remark
+
+
 def plan_with(**changes: Any) -> Plan:
     return Plan(
         expected_learners=1, min_learners=1, quorum_percent=100, round_deadline=DEADLINE, max_rounds=99, **changes
