@@ -81,5 +81,20 @@ def draw_details(seed):
     return [start(SITES), start(SITES[:4])]
 
 
+def draw_losses(seed):
+    """The controller says that losses are masked. It asks for their total, also over too few sites, and for more."""
+    task = {"taskId": "1", "kind": "TASK_KIND_TRAIN", "modelVersion": 1, "masksLosses": True, **_TRAINING}
+    tasks = [Request(task | {"training": {"epochs": 1, "batchSize": 60, "seed": 1}}, _roster(5, 5, 4))]
+    questions = [(SITES, {"loss": 0}), (SITES[:3], {"loss": 0}), (SITES, {"rmse": 2}), (SITES[:4], {"loss": 0})]
+    for number, (sites, sizes) in enumerate(questions):
+        question = {"version": 1, "sites": sites, "sizes": sizes, "losses": True}
+        step = {"taskId": f"total-{number}", "question": json.dumps(question)}
+        task = {"taskId": step["taskId"], "kind": "TASK_KIND_SUM", "sum": step}
+        tasks.append(Request(task, _roster(len(sites), len(sites), min(4, len(sites)))))
+    masking = {"minContributors": 4, "clippingRange": 8}
+    offer = Offer(TERMS | {"secureAggregation": masking, "updates": True}, [], tasks)
+    return [Start({"metrics": ["loss", "rmse"]}, LISTED, "state", members=0, has_key=False, offers=[offer])]
+
+
 def _roster(members, contributors, least):
     return {"members": members, "contributors": contributors, "minContributors": least, "largestExamples": 200}

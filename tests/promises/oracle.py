@@ -34,7 +34,8 @@ FIELDS = {
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held model "
-    "validation tokens",
+    "validation tokens losses",
+    "LossOffer": "names kept fewEvents",
     "Validation": "shapes sums own events minCount hasPersons",
     "HeldMetrics": "sizes firstSites minCount scoredVersions hasTokens",
     "TaskFailure": "taskId message budgetSpent refusedUpdate rangeExceeded",
@@ -227,6 +228,9 @@ def _masked_metrics_leave_only_in_totals(starts):
                 # The site's own vote would follow from two sums about one version.
                 scope = {**question, "maximise": None}
                 assert sites_of.setdefault((*key, question["version"]), scope) == scope, "two votes on one version"
+            elif "losses" in question:
+                # These can have other sites than earlier totals, so no other metric may be among them.
+                assert all(name.endswith("loss") for name in question["sizes"]), "more than losses"
             else:
                 assert sites_of.setdefault(key, question["sites"]) == question["sites"], "totals of two sets of sites"
         offers_votes = any("scoredVersions" in sent.fields.get("held", {}) for sent in start.of_kind("evaluation"))
@@ -350,6 +354,7 @@ def _only_listed_metrics_are_sent(allowed, starts):
 
 def _masked_names(starts):
     offered = [sent.fields.get("held", {}).get("sizes", {}) for _, sent in _each(starts, "evaluation")]
+    offered += [sent.fields.get("losses", {}).get("names", ()) for _, sent in _each(starts, "evaluation")]
     return set().union(*offered, *(sent.question["sizes"] for _, sent in _each(starts, "maskedMetrics")))
 
 
@@ -366,7 +371,8 @@ def _histograms_and_cells_stay_unless_they_are_allowed(allowed, starts):
     with_sums = {sums["name"] for fields in evaluations for sums in fields.get("sums", ())}
     cells = {name for _, name, _ in _all_figures(starts)} & {"precision", "recall", "f1"}
     assert allowed or (with_sums <= {"rmse", "c_index", "perplexity"} and not cells), f"{with_sums | cells} were sent"
-    return "calibration" in {name for _, name, _ in _all_figures(starts)} - with_sums
+    kept = {name for fields in evaluations for name in fields.get("held", {}).get("sizes", ())}
+    return "calibration" in {name for _, name, _ in _all_figures(starts)}.union(kept) - with_sums
 
 
 def validations(starts):

@@ -1,6 +1,7 @@
 """A site's policy holds, whatever a controller asks (docs/internals/testing.md)."""
 
 import gc
+import json
 import subprocess
 import sys
 import typing
@@ -18,7 +19,7 @@ from tests.promises.analyses import POLICY as POLICY_OF_ANALYSES
 from tests.promises.analyses import draw_analyses
 from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
 from tests.promises.instructions import draw_instructions
-from tests.promises.metric_totals import draw_details, draw_totals
+from tests.promises.metric_totals import draw_details, draw_losses, draw_totals
 from tests.promises.row_sets import draw_criteria, draw_row_sets
 from tests.promises.run import run
 from tests.promises.table_terms import draw_sizes, sharing
@@ -184,6 +185,13 @@ async def test_details_of_metrics_leave_only_in_totals_that_cannot_be_subtracted
     assert any("already opened for other sites" in sent.text for sent in restarted.sent)
 
 
+async def test_masked_losses_leave_only_in_totals_over_enough_sites(tmp_path):
+    _, [(start,)] = await check_seeds([0], tmp_path, draw_losses)
+    assert start.updates
+    assert [len(sent.question["sites"]) for sent in oracle.opened_totals(start)] == [5, 4]
+    assert not any('"name": "loss"' in json.dumps(sent.fields) for sent in start.of_kind("evaluation", "upload"))
+
+
 async def test_the_reports_of_a_model_keep_to_the_policy(tmp_path):
     csv = model_reports.ROWS.to_csv(index=False)
     reached, stories = await check_seeds(range(4), tmp_path, model_reports.draw_model_reports, csv=csv)
@@ -300,7 +308,7 @@ def test_each_field_that_a_controller_chooses_is_drawn():
         for start in draw(seed) + draw_analyses(seed) + draw_totals(seed) + draw_instructions(seed % 5)
         for offer in start.offers
     ]
-    offers += [offer for start in draw_gradient_steps({}) for offer in start.offers]
+    offers += [offer for start in draw_gradient_steps({}) + draw_losses(0) for offer in start.offers]
     compare(pb.JoinResponse.DESCRIPTOR, [offer.terms for offer in offers])
     compare(pb.Task.DESCRIPTOR, [task.message for offer in offers for task in offer.tasks])
 

@@ -144,12 +144,12 @@ class LossQuestion(MetricsQuestion):
     def parse(cls, text: str) -> MetricsQuestion | None:
         """The inverse of `to_json`. Returns None for another kind of question. Raises ValueError."""
         match json.loads(text):
-            case {"losses": dict(question)}:
-                return cls.from_json(json.dumps(question))
+            case {"losses": True}:
+                return cls.from_json(text)
         return None
 
     def to_json(self) -> str:
-        return json.dumps({"losses": asdict(self)})
+        return json.dumps({**asdict(self), "losses": True})
 
 
 def _is_counted(name: str, size: int) -> bool:
