@@ -4,13 +4,14 @@ With masks, they leave in a total of each version instead. All other sites then 
 values could be subtracted from that total.
 """
 
-from collections.abc import Container, MutableSequence
+from collections.abc import MutableSequence
 
 from metisfl.metrics import calibration
 from metisfl.metrics.events import events_of, is_loss
 from metisfl.metrics.pooled import CALIBRATION, sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
+from metisfl_learner.privacy.metric_details import take_named
 
 WITHHELD = (
     "the loss is not sent, because it would give a small number of events; it needs a study with masks, whose "
@@ -34,17 +35,14 @@ def take(evaluation: pb.Evaluation) -> pb.Evaluation:
     """Remove the losses and the calibration error from an evaluation, and return the losses as one of their own."""
     names = names_in(evaluation)
     losses = pb.Evaluation(model_version=evaluation.model_version, examples=evaluation.examples)
-    losses.metrics.extend(_removed(evaluation.metrics, names))
-    _removed(evaluation.metrics, (CALIBRATION, calibration.AT_MOST))
+    losses.metrics.extend(take_named(evaluation.metrics, names))
+    take_named(evaluation.metrics, (CALIBRATION, calibration.AT_MOST))
     drop(evaluation.local_baseline)
     return losses
 
 
 def drop(metrics: MutableSequence[model_pb2.Metric]) -> None:
     """Remove the losses and the calibration error of a training, or of a local baseline."""
-    _removed(metrics, {CALIBRATION, calibration.AT_MOST, *(metric.name for metric in metrics if is_loss(metric.name))})
-
-
-def _removed(metrics: MutableSequence[model_pb2.Metric], names: Container[str]) -> list[model_pb2.Metric]:
-    indices = [index for index, metric in enumerate(metrics) if metric.name in names]
-    return [metrics.pop(index) for index in reversed(indices)]
+    take_named(
+        metrics, {CALIBRATION, calibration.AT_MOST, *(metric.name for metric in metrics if is_loss(metric.name))}
+    )

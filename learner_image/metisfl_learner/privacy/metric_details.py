@@ -7,7 +7,7 @@ only the end of the run shows which one is the result, for which `metric_totals`
 import base64
 import json
 import zlib
-from collections.abc import Collection, MutableSequence
+from collections.abc import Collection, Container, MutableSequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -22,11 +22,18 @@ FILE = "metric-details.jsonl"
 VALIDATIONS_FILE = "validation-sums.jsonl"
 
 
+def take_named[Named: (model_pb2.Metric, pb.MetricSums)](
+    entries: MutableSequence[Named], names: Container[str]
+) -> list[Named]:
+    """Remove the metrics or sums with these names, and return them."""
+    indices = [index for index, entry in enumerate(entries) if entry.name in names]
+    return [entries.pop(index) for index in reversed(indices)]
+
+
 def take_cells(metrics: MutableSequence[model_pb2.Metric], undefined: MutableSequence[str]) -> list[model_pb2.Metric]:
     """Remove the values from which cells of a confusion matrix follow, and return them."""
     undefined[:] = [name for name in undefined if name not in CELL_METRICS]
-    indices = [index for index, metric in enumerate(metrics) if metric.name in CELL_METRICS]
-    return [metrics.pop(index) for index in reversed(indices)]
+    return take_named(metrics, CELL_METRICS)
 
 
 def take_details(evaluation: pb.Evaluation) -> pb.Evaluation:
@@ -35,8 +42,7 @@ def take_details(evaluation: pb.Evaluation) -> pb.Evaluation:
     details.metrics.extend(take_cells(evaluation.metrics, evaluation.undefined_metrics))
     take_cells(evaluation.local_baseline, [])
 
-    indices = [index for index, sums in enumerate(evaluation.sums) if sums.name in DETAILED_METRICS]
-    details.sums.extend([evaluation.sums.pop(index) for index in reversed(indices)])
+    details.sums.extend(take_named(evaluation.sums, DETAILED_METRICS))
     for sums in details.sums:
         own = values_of({sums.name: sums_of(sums.name, sums.values)})
         if sums.name in own and sums.name not in CELL_METRICS:
