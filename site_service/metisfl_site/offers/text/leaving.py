@@ -67,7 +67,7 @@ _LEAVES_OUT_SUBGROUP = "regressionDetails: this site leaves out a small subgroup
 _REFUSES_SUBGROUP = "this site refuses that model if it has a small subgroup"
 _NOT_MASKED = "not masked: the coordinator reads this site's own values, which can show counts of a few persons"
 _BOUNDED = "the AUC is rounded, and an accuracy with few errors leaves only as bounds"
-_LOSS = "the loss is exact, but with few events of a classifier, it leaves only in a masked total"
+_LOSS = "the loss is exact, but if the site has few events, it leaves only in a masked total"
 _MEASURES = "Measures of how well the model does on this site's data"
 
 
