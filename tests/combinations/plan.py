@@ -120,6 +120,12 @@ class Plan:
         """Whether a table or an external site has a minCount, which the learners' few rows are below."""
         return self.has("table") or any(map(self.is_external, self.members))
 
+    @property
+    def masks_first_losses(self) -> bool:
+        """Whether the members keep their losses back in the first round, because a site might have few events."""
+        has_sites = any(map(self.is_external, self.members))
+        return has_sites and self.masks_members and self.has("initial_model") and self.has("pooled")
+
     def learners_of(self, member: str) -> list[str]:
         if not self.is_aggregator(member):
             return [member]

@@ -54,7 +54,10 @@ def check_member_evaluations(record: Record) -> None:
     for version, member, examples, stored in rows:
         learners = [name for name in _learners_with(record, examples) if member_of(name) == member]
         found = json.loads(stored)
-        assert_same(found, _evaluation(record, version, learners, found), f"version {version} at {member}")
+        expected = _evaluation(record, version, learners, found)
+        if version == 0 and record.plan.masks_first_losses and member != EVALUATOR:
+            expected = _without("loss", expected)
+        assert_same(found, expected, f"version {version} at {member}")
 
 
 def check_evaluator(record: Record) -> None:
@@ -107,6 +110,8 @@ def check_training_metrics(record: Record) -> None:
             for part in {part.member: part for part in parts}.values()
             for name, start in ((training.learner, training.received) for training in part.trainings)
         )
+        if version == 1 and plan.masks_first_losses:
+            expected = _without("train_loss", expected)
         assert_same(found[version], {} if plan.has("noise") else expected, f"round {version}")
 
 
@@ -125,6 +130,10 @@ def assert_same(found: Metrics, expected: Metrics, of: str) -> None:
     assert found.keys() == expected.keys(), f"{of} has the metrics {list(found)}, expected {list(expected)}"
     for name in expected:
         assert_close(found[name], expected[name], 1e-10, f"{name} of {of}")
+
+
+def _without(name: str, metrics: Metrics) -> Metrics:
+    return {other: value for other, value in metrics.items() if other != name}
 
 
 def _evaluation(record: Record, version: int, learners: Sequence[str], found: Metrics) -> Metrics:

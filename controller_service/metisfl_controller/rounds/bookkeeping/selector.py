@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.policies.selection.policy import Candidate, Selection
+from metisfl_controller.rounds.values.evaluation import LossOffer
 from metisfl_controller.rounds.values.names import by_number
 
 
@@ -27,6 +28,8 @@ class Selector:
         self._warned_metric: str | None = None
         self._lacks_evaluations = bool(history)
         """The history has only the metrics of training, so the others are unknown until a learner evaluates again."""
+        self._kept_back: set[str] = set()
+        """The losses that learners have sent only in masked totals."""
         self._known = {
             learner: Candidate(learner, 0, past.last_round, past.rounds, past.metrics, past.seconds)
             for learner, past in (history or {}).items()
@@ -65,8 +68,12 @@ class Selector:
         if not reported_names:
             return ""
         self._warned_metric = metric
+        is_kept_back = metric in self._kept_back
+        why = (
+            "leaves the sites only in totals because one has few events" if is_kept_back else "no learner has reported"
+        )
         return (
-            f"selection uses metric '{metric}', which no learner has reported; reported metrics: "
+            f"selection uses metric '{metric}', which {why}; reported metrics: "
             f"{', '.join(reported_names)}. Without it, only the number of examples counts"
         )
 
@@ -85,12 +92,26 @@ class Selector:
                 candidate = self._candidate(task.learner)
                 metrics = {**candidate.metrics, **report.metrics}
                 self._known[task.learner] = replace(candidate, metrics=metrics, seconds=report.seconds)
-            case m.Evaluated(learner, _, report) if report.metrics:
-                self._lacks_evaluations = False
-                candidate = self._candidate(learner)
-                self._known[learner] = replace(candidate, metrics={**candidate.metrics, **report.metrics})
+            case m.Evaluated(learner, version, report):
+                if report.metrics:
+                    self._lacks_evaluations = False
+                    candidate = self._candidate(learner)
+                    self._known[learner] = replace(candidate, metrics={**candidate.metrics, **report.metrics})
+                if report.losses and report.losses.kept:
+                    self._note_kept_losses(report.losses, version)
             case _:
                 pass
+
+    def _note_kept_losses(self, losses: LossOffer, version: int) -> None:
+        self._kept_back |= losses.names
+        if version == 0:
+            # Those of a given initial model are always kept back, so the next version may have them.
+            self._lacks_evaluations = True
+        elif not losses.few_events:
+            # All learners keep them back from now on, so earlier values would never be renewed.
+            for learner, candidate in self._known.items():
+                metrics = {name: value for name, value in candidate.metrics.items() if name not in losses.names}
+                self._known[learner] = replace(candidate, metrics=metrics)
 
     def took_part(self, learner: str, round: int) -> None:
         """Record that a learner has taken part in a round. Each round counts once, however often this is called."""

@@ -16,7 +16,7 @@ from metisfl_controller.rounds.policies.selection.per_group import PerGroup
 from metisfl_controller.rounds.policies.selection.power_of_choice import PowerOfChoice
 from metisfl_controller.rounds.policies.selection.random import Random
 from metisfl_controller.rounds.policies.selection.round_robin import RoundRobin
-from metisfl_controller.rounds.values.evaluation import EvaluationReport
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, LossOffer
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 Scripts = Callable[..., Any]
@@ -187,6 +187,28 @@ def test_after_a_restart_a_metric_is_only_missed_once_a_learner_has_evaluated() 
     assert selector.remark(["a-0"]) == ""
     selector.observe(m.Evaluated("a-0", 1, EvaluationReport(10, {"accuracy": 0.5})))
     assert "which no learner has reported" in selector.remark(["a-0"])
+
+
+def keeping_its_loss(learner: str, version: int, *, few_events: bool) -> m.Evaluated:
+    offer = LossOffer(frozenset(["loss"]), kept=True, few_events=few_events)
+    return m.Evaluated(learner, version, EvaluationReport(50, {"auc": 0.5}, losses=offer))
+
+
+def test_the_masked_loss_of_an_initial_model_is_not_missed() -> None:
+    selector = Selector(PowerOfChoice(1, 1, "loss", 0))
+    selector.observe(keeping_its_loss("a-0", 0, few_events=False))
+    assert selector.remark(["a-0"]) == ""
+
+
+def test_losses_from_before_a_site_with_few_events_do_not_decide_later_rounds() -> None:
+    selector = Selector(PowerOfChoice(2, 1, "loss", 0))
+    for learner in ("a-0", "a-1"):
+        selector.observe(m.Evaluated(learner, 0, EvaluationReport(50, {"loss": 0.7})))
+    selector.observe(keeping_its_loss("a-2", 1, few_events=True))
+    assert selector.remark(["a-0", "a-1", "a-2"]) == ""
+
+    selector.observe(keeping_its_loss("a-0", 1, few_events=False))
+    assert "because one has few events" in selector.remark(["a-0", "a-1", "a-2"])
 
 
 def test_an_accepted_unreported_metric_causes_one_warning(script: Scripts) -> None:
