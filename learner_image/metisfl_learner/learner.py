@@ -786,6 +786,11 @@ class Learner(ABC):
         """Return `initial_weights` for checks that only read them at once. An adapter need not copy them for that."""
         return self.initial_weights()
 
+    def _count_events(self) -> float | None:
+        """Return the number of held-out examples outside the most frequent class, if an adapter knows their classes.
+        It is called after `evaluate`, and only decides whether the site keeps its loss back."""
+        return None
+
     @property
     def _initial_weights_run_user_code(self) -> bool:
         """Whether `initial_weights` may have effects on which later calls rely, such as building the model."""

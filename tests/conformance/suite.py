@@ -1,9 +1,11 @@
 """The checks that every adapter passes. Each adapter has a test module with a subclass of `Conformance`."""
 
 import functools
+import statistics
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -25,6 +27,7 @@ class Conformance:
     """The largest absolute difference from the weights of the framework's own training."""
 
     evaluates_in_batches = False
+    sees_targets = True
 
     def learner(self, context: LearnerContext, problem: Problem) -> Learner:
         """A new learner, with the same initial weights each time. Where the adapter supports it, use an optimiser with
@@ -86,6 +89,19 @@ class Conformance:
         run = run_of(problem.name)
         assert_close(restarted.final, run.final, tolerance=0)
         assert dict(restarted.evaluation.metrics) == pytest.approx(dict(run.evaluation.metrics), rel=1e-5, abs=1e-7)
+
+    def test_a_site_knows_its_events_without_pooled_metrics(self, problem, tmp_path):
+        learner = self.learner(replace(context(tmp_path), has_sites=True), problem)
+        weights, targets = received(learner.initial_weights()), problem.test[1]
+        learner.evaluate(weights)
+        learner.evaluate(weights)
+
+        if problem.name in ("regression", "tokens") or not self.sees_targets:
+            assert learner._count_events() is None
+        elif problem.name == "multi_label":
+            assert learner._count_events() == min(np.sum(label == 0) for label in targets.T)
+        else:
+            assert learner._count_events() == np.sum(targets != statistics.mode(targets.ravel()))
 
     def test_overlap_equals_the_recurrence_of_ordinary_trainings(self, tmp_path):
         check_overlap(lambda site: self.learner(site, PROBLEMS["classification"]), tmp_path)

@@ -69,6 +69,7 @@ def app_for(problem):
 
 class TestFlower(Conformance):
     tolerance = 0
+    sees_targets = False
 
     def learner(self, context, problem):
         return FlowerLearner(context, app_for(problem), initial_arrays(problem))

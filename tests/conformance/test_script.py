@@ -47,6 +47,7 @@ def main(problem):
 
 class TestScript(Conformance):
     tolerance = 0
+    sees_targets = False
 
     @pytest.fixture(autouse=True, scope="class")
     @classmethod

@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl_learner.checks.example_sets.description import TARGETS
 from metisfl_learner.checks.notes import log_once
 
 EVALUATION_BATCH = 512
@@ -50,6 +51,13 @@ def class_labels(targets: Any) -> NDArray[Any] | None:
     except ValueError:  # lists of different lengths, for example
         return None
     return labels if labels.ndim == 1 and labels.dtype.kind in "biuUS" else None
+
+
+def targets_of(batch: Any) -> Any:
+    """Return the last part of a tuple, or the entry of a dictionary that is named as targets are. Otherwise None."""
+    if isinstance(batch, Mapping):
+        return next((batch[name] for name in TARGETS if name in batch), None)
+    return batch[-1] if isinstance(batch, tuple | list) and len(batch) > 1 else None
 
 
 class ExampleMeans:

@@ -7,6 +7,7 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.metrics.events import count_events
 from metisfl_learner.adapters.array_gradients import ArrayGradients
 from metisfl_learner.adapters.common import class_labels, joined
 from metisfl_learner.adapters.logits import add_outputs
@@ -143,6 +144,9 @@ class NumpyLearner(Learner):
         if self._pooled_outputs is not None:
             add_outputs(pooled, np.asarray(self._pooled_outputs(weights, inputs)), np.asarray(targets))
         return Evaluation(self.test_examples, self.measure(weights, inputs, targets), sums=pooled.sums)
+
+    def _count_events(self) -> float | None:
+        return count_events([self._test[1]])
 
     def _private_gradients(self, model: Weights) -> ArrayGradients:
         inputs, targets = self._train

@@ -621,12 +621,14 @@ class Gate:
         rows: int = 0,
         model_digest: Callable[[], str] = str,
         masks_losses: bool = False,
+        count_events: Callable[[], float | None] | None = None,
     ) -> None:
         """Remove from an evaluation what must not be sent. `protected` says whether updates have masks, encryption or
         noise. `persons` is `Description.held_out_persons`. `rows` is needed if the evaluation counts persons instead.
         `model_digest` identifies the evaluated model, which learners with identity keys compare before they open a
-        total. `masks_losses` is that of the task."""
-        events = None if self.masks_metrics or self.private_metrics else losses.held_out_events(evaluation)
+        total. `masks_losses` is that of the task. `count_events` is called if no sums count the events."""
+        is_exact = not (self.masks_metrics or self.private_metrics)
+        events = losses.held_out_events(evaluation, count_events) if is_exact else None
         has_trusted_noise = self.private_metrics and self.rules.trusts_noise(self.budget)
         if persons is not None and not has_trusted_noise:
             withhold_metrics(evaluation, int(persons.sum()), self.rules.min_persons, warn)

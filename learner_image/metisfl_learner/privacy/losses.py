@@ -4,7 +4,7 @@ With masks, they leave in a total of each version instead. All other sites then 
 values could be subtracted from that total.
 """
 
-from collections.abc import MutableSequence
+from collections.abc import Callable, MutableSequence
 
 from metisfl.metrics import calibration
 from metisfl.metrics.events import events_of, is_loss
@@ -19,9 +19,10 @@ WITHHELD = (
 )
 
 
-def held_out_events(evaluation: pb.Evaluation) -> float | None:
-    """Return `events_of` an evaluation that still has all of its sums."""
-    return events_of({sums.name: sums_of(sums.name, sums.values) for sums in evaluation.sums}, evaluation.examples)
+def held_out_events(evaluation: pb.Evaluation, count: Callable[[], float | None] | None) -> float | None:
+    """Return `events_of` an evaluation that still has all of its sums, or else the learner's own `count`."""
+    events = events_of({sums.name: sums_of(sums.name, sums.values) for sums in evaluation.sums}, evaluation.examples)
+    return count() if events is None and count else events
 
 
 def names_in(evaluation: pb.Evaluation) -> list[str]:

@@ -145,6 +145,7 @@ class TaskSteps:
             rows=description.persons.test.rows if description.persons else 0,
             model_digest=digest,
             masks_losses=self.task.masks_losses,
+            count_events=self.prepared.learner._count_events if context.has_sites and evaluation.examples else None,
         )
         if outcomes:
             self.gate.release_validation(evaluation, outcomes[-1], digest)

@@ -12,6 +12,7 @@ from sklearn.metrics import log_loss
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.pooling import PooledMetrics
 from tests.support.external_sites import ALLOWING, OWN, PLAIN, SITE, join, status_of, study, values
 from tests.support.in_process import controller
@@ -95,6 +96,29 @@ async def test_only_totals_of_the_loss_arrive_and_they_choose_the_best_version(t
         assert training_losses(tmp_path, site) == is_large
         totals = [each["modelVersion"] for each in entries(tmp_path / str(site), "total") if each["names"] == ["loss"]]
         assert totals == list(range(max(events) > 10, ROUNDS + 1))
+
+
+@pytest.mark.parametrize("events", [(4, 10, 3), (11, 20, 30)])
+async def test_an_adapter_counts_the_events_without_pooled_metrics(tmp_path, events):
+    class Intercept(NumpyLearner):
+        def __init__(self, context):
+            data = np.zeros((ROWS, 1), np.float32), outcomes(events[context.partition.index])
+            super().__init__(context, {"w": np.zeros(1, np.float32)}, data, data)
+
+        def gradient(self, weights, inputs, targets):
+            return {"w": 1 / (1 + np.exp(-weights["w"])) - targets.mean(dtype=np.float32)}
+
+        def measure(self, weights, inputs, targets):
+            return {"loss": log_loss(targets, np.full(ROWS, 1 / (1 + np.exp(-weights["w"][0]))))}
+
+    groups = [{"name": "site", "external": True, "maxLearners": 3}]
+    async with controller(tmp_path, study(3, rounds=2, learnerGroups=groups)) as addresses:
+        await asyncio.gather(*(join(addresses, tmp_path, site, SITE, Intercept) for site in range(3)))
+        status = await status_of(addresses)
+
+    assert 0 < values(status)["loss"] < np.log(2)
+    for site in range(3):
+        assert versions_with("loss", tmp_path, site) == (set() if events[0] < 11 else {0, 1, 2})
 
 
 @pytest.mark.parametrize(("events", "gates"), [((11, 20, 30), [SITE] * 3), ((4, 20, 30), [ALLOWING, SITE, SITE])])

@@ -7,9 +7,10 @@ import jax
 import numpy as np
 
 from metisfl.faults import Fault
+from metisfl.metrics.events import count_events
 from metisfl.wire.layout import SIXTEEN_BITS
 from metisfl_learner.adapters.columns import column_names
-from metisfl_learner.adapters.common import ExampleMeans, class_labels, joined, keeps_optimizer
+from metisfl_learner.adapters.common import ExampleMeans, class_labels, joined, keeps_optimizer, targets_of
 from metisfl_learner.adapters.jax.devices import placed
 from metisfl_learner.adapters.jax.evaluation import HeldOut
 from metisfl_learner.adapters.jax.examples import Examples, as_arrays, count, take
@@ -209,6 +210,9 @@ class JaxLearner(Learner):
     def evaluate(self, weights: Weights) -> Evaluation:
         params, state = self.__loader.for_evaluation(weights)
         return self._held_out.evaluate(params, state, self._batch_size, self.context)
+
+    def _count_events(self) -> float | None:
+        return count_events(jax.tree.leaves(targets_of(self.__test)))
 
     def __initial_train_state(self, weights: Weights, task: TrainingTask, seed: int) -> TrainState:
         """Return the state before a task's first step: the received weights, and a new or restored optimiser."""

@@ -159,13 +159,13 @@ def first_inputs(examples: Examples) -> Any:
     return batch[0] if isinstance(batch, tuple | list) else batch
 
 
-def targets(examples: Examples) -> Iterator[Any]:
-    """Yield the targets of arrays, or of a few batches of a data set.
+def targets(examples: Examples, *, of_all: bool = False) -> Iterator[Any]:
+    """Yield the targets of arrays, or of a few batches of a data set, or `of_all` its batches.
 
     Nothing is yielded if the targets are not a single array, as for a model with several outputs.
     """
-    batches = [examples] if isinstance(examples, tuple) else _sampled_batches(examples)
-    for batch in batches:
+    read = batches_of if of_all else _sampled_batches
+    for batch in [examples] if isinstance(examples, tuple) else read(examples):
         has_targets = isinstance(batch, tuple | list) and len(batch) > 1
         if has_targets and hasattr(batch[1], "shape"):
             yield as_numpy(batch[1])

@@ -1,6 +1,7 @@
 """A learner around a compiled model of Keras."""
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -8,6 +9,7 @@ import keras
 import numpy as np
 
 from metisfl.faults import Fault
+from metisfl.metrics.events import count_events
 from metisfl_learner.adapters.common import class_labels, joined, keeps_optimizer
 from metisfl_learner.adapters.keras import evaluation_size, examples, metrics
 from metisfl_learner.adapters.keras.batches import TrainingData
@@ -231,6 +233,14 @@ class KerasLearner(Learner):
             metric_tokens={"loss": tokens} if tokens else {},
             sums=sums,
         )
+
+    def _count_events(self) -> float | None:
+        return self.__events
+
+    @cached_property
+    def __events(self) -> float | None:
+        """A data set is read only once for this."""
+        return count_events(examples.targets(self._test, of_all=True))
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         """Save the model in Keras's format. LoRA weights are always merged into their layers, regardless of `merge`."""

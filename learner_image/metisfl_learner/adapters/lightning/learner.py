@@ -10,7 +10,7 @@ from typing import Any
 import torch
 
 from metisfl_learner.adapters.best_values import BestValues
-from metisfl_learner.adapters.common import metric_names
+from metisfl_learner.adapters.common import metric_names, targets_of
 from metisfl_learner.adapters.lightning.data import Epochs, examples_of, held_out, overrides, set_up_once, without_last
 from metisfl_learner.adapters.lightning.fitting import LightningFitting
 from metisfl_learner.adapters.lightning.pooling import pooling_hooks
@@ -179,11 +179,12 @@ class LightningLearner(ModuleLearner):
     def evaluate(self, weights: Weights) -> Evaluation:
         pooled = PooledMetrics(self._pooled_metrics)
 
-        def report(trainer: Any, module: Any, batch: Any, index: int, *_: Any) -> None:
+        def begin(trainer: Any, module: Any, batch: Any, index: int, *_: Any) -> None:
+            self._note_held_out_targets(targets_of(batch))
             batches = sum(trainer.num_val_batches)
             self.context.report((index + 1) / batches if math.isfinite(batches) else None)
 
-        hooks = {"on_validation_batch_start": report, **pooling_hooks(pooled)}
+        hooks = {"on_validation_batch_start": begin, **pooling_hooks(pooled)}
         with self._during_evaluation(weights), self._trainers.new(self._device, **hooks) as trainer:
             self._progress.restore_counters(trainer)
             (logged,) = trainer.validate(self.model, self._val_data_for_trainer(), verbose=False)

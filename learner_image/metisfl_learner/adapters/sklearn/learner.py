@@ -11,6 +11,7 @@ from sklearn.base import is_classifier, is_clusterer, is_regressor
 from sklearn.metrics import log_loss, mean_squared_error
 from sklearn.neural_network import MLPClassifier
 
+from metisfl.metrics.events import count_events
 from metisfl.metrics.pooled import CALIBRATION
 from metisfl.sites.floors import MIN_EXAMPLES
 from metisfl.wire.input_names import COLUMNS, InputNames
@@ -192,6 +193,12 @@ class SklearnLearner(Learner):
         model, x, y = self._load(weights, "test")
         _, estimator = estimators.split(model)
         return Evaluation(self.test_examples, self.measure(estimator, x, y), sums=self._sums(estimator, x, y))
+
+    def _count_events(self) -> float | None:
+        if self._classes is None:
+            return None
+        _, y = self._data["test"]
+        return count_events([y if self._multi_label else np.searchsorted(self._classes, y)])
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         if merge:

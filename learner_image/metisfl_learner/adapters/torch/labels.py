@@ -3,10 +3,12 @@
 from collections.abc import Mapping
 from typing import Any
 
+import torch
 from torch import Tensor, nn
 
+from metisfl_learner.adapters.common import targets_of
 from metisfl_learner.adapters.torch.tensors.wrappers import unwrapped
-from metisfl_learner.checks.example_sets.description import TARGETS
+from metisfl_learner.learner import Array
 
 IGNORED = -100
 """The label that the losses of PyTorch and Transformers ignore."""
@@ -19,7 +21,7 @@ def predicted_tokens(model: nn.Module, batch: Any) -> int | None:
     """
     if not isinstance(batch, Mapping):
         return None
-    labels = next((batch[name] for name in TARGETS if name in batch), None)
+    labels = targets_of(batch)
     if not isinstance(labels, Tensor) or labels.ndim < 2 or labels.is_floating_point():
         return None
     predicted = labels[:, 1:] if _is_causal(unwrapped(model)) else labels
@@ -30,6 +32,13 @@ def are_tokens(targets: Any, examples: int) -> bool:
     """Return whether a batch of so many examples has a sequence of labels for each, also if they are flattened."""
     is_whole = isinstance(targets, Tensor) and not targets.is_floating_point()
     return is_whole and targets.ndim <= 2 and targets.numel() > examples
+
+
+def possible_classes(targets: Any) -> Array | None:
+    """Return a batch's targets for an `EventCount`. Masks and images are not copied from the device."""
+    if not isinstance(targets, Tensor) or targets.ndim > 2 or targets.is_nested or targets.layout != torch.strided:
+        return None
+    return (targets.float() if targets.is_floating_point() else targets).numpy(force=True)
 
 
 def is_language_model(model: nn.Module) -> bool:

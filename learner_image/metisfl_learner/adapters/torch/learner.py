@@ -376,6 +376,7 @@ class TorchLearner(ModuleLearner):
                     means.add(self._batch_means(batch, outputs, targets, size, left_out))
                 collected.add(outputs, targets, self._loss.ignored_label, are_lists=lists_targets(batch))
                 self._pool(pooled, batch, outputs, targets)
+                self._note_held_out_targets(targets)
                 self.context.report(examples / max(1, self._test.examples))
 
         metrics = means.result()

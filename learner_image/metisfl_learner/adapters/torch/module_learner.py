@@ -10,6 +10,7 @@ import torch
 from torch import nn
 
 from metisfl.faults import Fault
+from metisfl.metrics.events import EventCount
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.stepped import about_unsent, stepped_tensors
@@ -25,6 +26,7 @@ from metisfl_learner.adapters.torch.batches import (
 from metisfl_learner.adapters.torch.export import export_module
 from metisfl_learner.adapters.torch.generators import seeded_on
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, TorchStepTerms
+from metisfl_learner.adapters.torch.labels import possible_classes
 from metisfl_learner.adapters.torch.names import module_names
 from metisfl_learner.adapters.torch.tensors import quantized
 from metisfl_learner.adapters.torch.tensors import weights as state
@@ -74,6 +76,7 @@ class ModuleLearner(Learner):
         self.model = model
         self._model_structure = Structure(model)
         self._training_batch_size: int | None = None
+        self.__events = EventCount()
         quantized.keep_format(model)
 
         # Decide which tensors are sent, frozen or personal, both in this release and in the earlier layout.
@@ -92,6 +95,14 @@ class ModuleLearner(Learner):
         declare(self, "ties", {names.of(name): names.of(first) for name, first in self._roles.ties.items()})
         self.not_trainable = [names.of(name) for name in self._roles.not_trainable]
         self._loader_position = KeptArrays(context, "loader-position")
+
+    def _note_held_out_targets(self, targets: Any) -> None:
+        """Count the classes of a batch during an evaluation. Only studies with external sites need them."""
+        if self.context.has_sites:
+            self.__events.add(possible_classes(targets))
+
+    def _count_events(self) -> float | None:
+        return self.__events.result()
 
     def _tensor_roles(self, send: Send, *, earlier_layout: bool) -> TensorRoles:
         return roles(self.model, send, frozen_scales=self.context.frozen_scales, earlier_layout=earlier_layout)
@@ -236,6 +247,7 @@ class ModuleLearner(Learner):
         """Load the weights. All evaluations draw the same random numbers, for example to mask tokens."""
         structure = self._refresh_structure()
         self._load(weights)
+        self.__events = EventCount()
         with seeded_on(self.context.partition.index, structure.accelerators):
             yield
 

@@ -9,6 +9,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from metisfl.metrics.events import is_loss
 from metisfl.text import number
 from metisfl_controller.rounds.values.evaluation import Mean
 
@@ -28,9 +29,6 @@ COLLAPSE_WITHOUT_OVERFITTING = 1.5
 
 _EXAMPLES_TOLERANCE = 0.1
 """Two losses are comparable if their numbers of examples differ by at most this fraction."""
-
-_LOSS_ENDINGS = ("loss", "loss_epoch")
-"""Lightning appends `_epoch` to the name of a metric that a module also logs at each step."""
 
 
 @dataclass(frozen=True)
@@ -130,7 +128,7 @@ def loss_name(metrics: Mapping[int, Mapping[str, Mean]]) -> str | None:
 
     Among several others, none is chosen: one term of a loss, such as `kl_loss`, can rise while the model improves.
     """
-    names = {name for means in metrics.values() for name in means if name.lower().endswith(_LOSS_ENDINGS)}
+    names = {name for means in metrics.values() for name in means if is_loss(name)}
     if "loss" in names:
         return "loss"
     return names.pop() if len(names) == 1 else None
