@@ -29,7 +29,7 @@ __all__ = [
     "sweep",
 ]
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
 
 if original_is_installed():
     raise ImportError(MIXED)

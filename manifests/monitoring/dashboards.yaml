@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/name: metisfl-operator
     app.kubernetes.io/part-of: metisfl
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     grafana_dashboard: '1'
 data:
   metisfl-federation.json: "{\n \"uid\": \"metisfl-federation\",\n \"title\": \"MetisFL / Federation\",\n \"tags\": [\n  \"\
@@ -397,7 +397,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/name: metisfl-operator
     app.kubernetes.io/part-of: metisfl
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     grafana_dashboard: '1'
 data:
   metisfl-federations.json: "{\n \"uid\": \"metisfl-federations\",\n \"title\": \"MetisFL / All federations\",\n \"tags\"\
@@ -758,7 +758,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/name: metisfl-operator
     app.kubernetes.io/part-of: metisfl
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     grafana_dashboard: '1'
 data:
   metisfl-operator.json: "{\n \"uid\": \"metisfl-operator\",\n \"title\": \"MetisFL / Operator\",\n \"tags\": [\n  \"metisfl\"\
@@ -994,7 +994,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/name: metisfl-operator
     app.kubernetes.io/part-of: metisfl
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     grafana_dashboard: '1'
 data:
   metisfl-site.json: "{\n \"uid\": \"metisfl-site\",\n \"title\": \"MetisFL / Site\",\n \"tags\": [\n  \"metisfl\"\n ],\n\

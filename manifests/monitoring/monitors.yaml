@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/name: metisfl-operator
     app.kubernetes.io/part-of: metisfl
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   selector:
     matchLabels:
@@ -29,7 +29,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/name: metisfl-operator
     app.kubernetes.io/part-of: metisfl
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   namespaceSelector:
     any: true

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   replicas: 1
   strategy:
@@ -28,7 +28,7 @@ spec:
         app.kubernetes.io/instance: metisfl
         app.kubernetes.io/part-of: metisfl
         app.kubernetes.io/component: operator
-        app.kubernetes.io/version: 0.11.0
+        app.kubernetes.io/version: 0.12.0
     spec:
       serviceAccountName: metisfl
       automountServiceAccountToken: true

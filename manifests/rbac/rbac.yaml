@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -21,7 +21,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
 - apiGroups:
   - coordination.k8s.io
@@ -49,7 +49,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -68,7 +68,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
 - apiGroups:
   - metisfl.dev
@@ -262,7 +262,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -281,7 +281,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     rbac.authorization.k8s.io/aggregate-to-view: 'true'
 rules:
 - apiGroups:
@@ -303,7 +303,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     rbac.authorization.k8s.io/aggregate-to-edit: 'true'
     rbac.authorization.k8s.io/aggregate-to-admin: 'true'
 rules:
@@ -327,7 +327,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
 - apiGroups:
   - metisfl.dev
