@@ -36,7 +36,7 @@ class EventCount:
 
     def __init__(self) -> None:
         self._examples = 0
-        self._classes = Counter[Any]()
+        self._classes: Counter[Any] = Counter()
         self._are_classes = True
 
     def add(self, targets: ArrayLike | None) -> None:
