@@ -26,6 +26,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from metisfl.api.reasons import RunReason
 from metisfl.extensions.loading import ExtensionError
 from metisfl.faults import Fault
+from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, SelectionFaultError, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
@@ -104,6 +105,7 @@ class Machine:
         self.stages = Stages(plan, resumed.stage, self._commands.append)
         self.termination = Termination(plan, resumed.observed, work)
         self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
+        self.evaluators.criteria = plan.required_metrics.get(MetricSource.EVALUATORS, {})
         self._judging = EvaluationJudge(self.termination, self.evaluators, self._commands.append)
         self._total = TotalWait(self._commands.append)
         self.loss_masking = LossMasking()
@@ -386,6 +388,7 @@ class Machine:
         self.stages.plan = plan
         self._learners.selector.policy = plan.selection
         self._learners.accept = plan.accept
+        self.evaluators.criteria = plan.required_metrics.get(MetricSource.EVALUATORS, {})
         self.termination.adopt(plan)
         self._training.adopt(plan)
         self._commands.append(m.PlanAdopted())

@@ -3,6 +3,7 @@
 import asyncio
 import threading
 import time
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -215,6 +216,25 @@ async def test_without_enough_sites_for_a_total_the_mean_leaves_out_the_site_and
     assert_best_by_true_loss(status, [20])
     assert "too few sites" in warnings_of(status)["MetricsWithheld", "site-0"]
     assert not versions_with("loss", tmp_path, 0)
+
+
+async def test_a_version_does_not_win_because_a_site_has_withheld_its_loss(tmp_path):
+    events = (60, 20, 30)
+
+    class Withholding(with_events(*events)):
+        """The site with the highest loss leaves it out of one version, as it does while the sites' releases differ."""
+
+        def evaluate(self, weights):
+            evaluation = super().evaluate(weights)
+            withholds = self.context.partition.index == 0 and weights["w"][0] == 1.5
+            return replace(evaluation, metrics={}) if withholds else evaluation
+
+    async with controller(tmp_path, study(3, ROUNDS)) as addresses:
+        await asyncio.gather(*(join(addresses, tmp_path, site, SITE, Withholding) for site in range(3)))
+        status = await status_of(addresses)
+
+    assert true_loss(3, events[1:]) < min(true_loss(version, events) for version in range(ROUNDS + 1))
+    assert_best_by_true_loss(status, events)
 
 
 async def test_a_site_that_shows_its_updates_also_shows_its_loss(tmp_path):

@@ -112,7 +112,7 @@ class Termination:
         if plan.evaluates_a_sample or self.learners_take_turns:
             return Panel.of_sample(reports, plan.group_sizes or {})
         gone = {name for name in self._evaluating_learners if name in plan.departed or not plan.is_member(name)}
-        return Panel.of(reports, frozenset(gone))
+        return Panel.of(reports, frozenset(gone), plan.criteria.values())
 
     @property
     def comparison(self) -> Comparison:

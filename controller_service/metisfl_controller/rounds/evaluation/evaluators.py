@@ -44,6 +44,8 @@ class Evaluators:
 
     def __init__(self, learners: Learners, emit: Callable[[m.Command], None], newest: int | None) -> None:
         self.present: dict[str, Evaluator] = {}
+        self.criteria: Mapping[str, str] = {}
+        """The evaluators' metrics by which versions are compared, by the path of the criterion."""
         self.progress = learners.progress
         self._learners = learners
         self._emit = emit
@@ -212,7 +214,7 @@ class Evaluators:
             return  # These metrics would replace stored ones of other evaluators.
         conclusive = version not in self.versions
         means = combined_metrics(in_order_of_names(reports))
-        panel = Panel.of(reports)
+        panel = Panel.of(reports, criteria=self.criteria.values())
         if means:
             self._emit(m.RecordMetrics(version, means, MetricSource.EVALUATORS, conclusive, dict(reports), panel))
         if conclusive:

@@ -87,6 +87,11 @@ class EvaluationReport:
         """The metrics that other versions may have, even if this report gives them no value."""
         return {*self.undefined, *(self.losses.names if self.losses else ())}
 
+    def covers(self, metric: str) -> bool:
+        """Return whether the learner has given this metric in any form, if only as undefined."""
+        forms = (self.metrics, self.sums, self.masked_losses, self.undefined)
+        return any(metric in names for names in forms) or metric in bounded_names(self.metrics)
+
     @property
     def own_metrics(self) -> dict[str, float]:
         """Return this learner's reported metrics, together with the pooled metrics of its examples alone."""

@@ -27,11 +27,17 @@ class Panel:
     """Whether the sites are weighted by their tokens in some metric."""
 
     @classmethod
-    def of(cls, reports: Mapping[str, EvaluationReport], gone: frozenset[str] = frozenset()) -> Panel:
-        """Return the panel of the sites whose reports have metrics."""
+    def of(
+        cls, reports: Mapping[str, EvaluationReport], gone: frozenset[str] = frozenset(), criteria: Iterable[str] = ()
+    ) -> Panel:
+        """Return the panel of the sites whose reports have metrics.
+
+        `criteria` are the metrics by which versions are compared. A site that withholds one of them counts as absent.
+        """
+        compared = {metric for metric in criteria if any(report.covers(metric) for report in reports.values())}
         sizes: dict[str, int] = {}
         for name, report in reports.items():
-            if report.metrics or report.sums:
+            if (report.metrics or report.sums or report.masked_losses) and all(map(report.covers, compared)):
                 sizes |= report.sites or {name: report.examples}
         evaluated = {name: examples for name, examples in sizes.items() if examples > 0}
         return cls(evaluated, gone=gone - sizes.keys(), by_tokens=_is_by_tokens(reports))
