@@ -145,7 +145,7 @@ class Plan:
             "training.learningRate": str(LEARNING_RATE),
             "termination.maxRounds": self.rounds,
             "controller.keepVersions": 100,
-            "accept": ["ModelDiverged"],  # The learners' updates do not follow their loss.
+            "accept": self._accepted(),
             "selection.minLearners": len(self.members),
             **self._selection(),
             **self._deadline(),
@@ -167,6 +167,11 @@ class Plan:
             *parents, name = path.split(".")
             reduce(lambda parent, key: parent.setdefault(key, {}), parents, spec)[name] = value
         return declining_masks(spec)
+
+    def _accepted(self) -> list[str]:
+        """The learners' updates do not follow their loss. An asynchronous run may end before a script has restarted."""
+        may_not_recover = self.asynchronous and self.row["fault"] == "failing" and self.has("script")
+        return ["ModelDiverged", *["LearnerAlwaysFailed"] * may_not_recover]
 
     def _groups(self) -> list[dict[str, Any]]:
         evaluators = [{"name": "e", "role": "Evaluator"}] if self.has("evaluator") else []
