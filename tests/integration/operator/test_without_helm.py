@@ -40,7 +40,7 @@ def test_the_server_accepts_the_manuals_commands(server):
         shell = ["bash", "-e", "-o", "pipefail", "-c", script]
         return subprocess.check_output(shell, cwd=ROOT, env=environment, text=True, timeout=HANG_SECONDS)
 
-    installations = [commands_after("Older versions refuse")]
+    installations = [commands_after("Kubernetes before 1.30 refuses")]
     if server.accepts_rules:
         installations = commands_after("on Kubernetes 1.30 or newer").splitlines()
     assert installations
