@@ -8,6 +8,7 @@ import os
 import shutil
 import stat
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -57,15 +58,13 @@ def clone(original: BinaryIO, copy: BinaryIO) -> bool:
 
     XFS and Btrfs can on Linux, and ext4 cannot.
     """
-    if sys.platform != "linux":
-        return False
-    import fcntl
+    if sys.platform == "linux":
+        import fcntl
 
-    try:
-        fcntl.ioctl(copy, fcntl.FICLONE, original.fileno())
-    except OSError:
-        return False
-    return True
+        with suppress(OSError):
+            fcntl.ioctl(copy, fcntl.FICLONE, original.fileno())
+            return True
+    return False
 
 
 def duplicate(source: Path, target: Path) -> None:
