@@ -119,8 +119,9 @@ class Gate:
         self._budgets = budgets
         self._terms: Terms | None = None
         self._examples_in_steps: int | None = None
-        self._keeps_losses = False
-        """Whether the losses of the latest evaluation were kept back. Those of a training are then kept back too."""
+        self._keeps_losses = self.own_metrics.exist() and not self.rules.metric_details
+        """Whether the losses of the latest evaluation were kept back. Those of a training are then kept back too.
+        After a restart, a training can come before the next evaluation, so a site assumes that they were."""
         self._logged_settings = ""
         self._code_files: dict[Path, str] = {}
 
@@ -590,7 +591,6 @@ class Gate:
             raise LearnerError("the group has a larger privacy budget than the federation; run `metisfl join` again")
         if self.masks_metrics:
             del report.metrics[:], report.undefined_metrics[:]
-        # After a restart, a training can come before the first evaluation.
         if self._keeps_losses or self.totals.has_masked_losses:
             losses.drop(report.metrics)
         if not self.rules.metric_details:
@@ -654,7 +654,9 @@ class Gate:
             del evaluation.sums[:]
         if not (self.rules.metric_details or self.masks_metrics):
             self._keep_details(evaluation, persons, rows or evaluation.examples, model_digest)
-        if events is not None:
+        if events is None:
+            self._keeps_losses = False
+        else:
             has_few_events = events < self._least_rows(persons) and not self.rules.metric_details
             self._keep_losses(evaluation, warn, model_digest, has_few_events=has_few_events, is_asked=masks_losses)
 

@@ -46,6 +46,10 @@ class OwnMetrics:
     def __init__(self, state_dir: Path | None) -> None:
         self._file = None if state_dir is None else state_dir / "own-metrics.jsonl"
 
+    def exist(self) -> bool:
+        """Return whether the site has evaluated a model, also before a restart."""
+        return self._file is not None and self._file.exists()
+
     def add(self, federation_uid: str, evaluation: pb.Evaluation) -> None:
         if self._file is None or not (together := own_metrics(evaluation)):
             return

@@ -157,18 +157,19 @@ async def test_sites_go_on_keeping_their_losses_after_a_restart(tmp_path):
     assert versions_with("loss", tmp_path, 2) == {0}
 
 
-async def test_a_site_that_restarts_in_the_middle_of_a_round_sends_no_training_loss(tmp_path):
+@pytest.mark.parametrize("interrupted", [1, 3], ids=["before the first total", "later"])
+async def test_a_site_that_restarts_in_the_middle_of_a_round_sends_no_training_loss(tmp_path, interrupted):
     learner = with_events(4, 20, 30)
     is_stopped = threading.Event()
 
     class Interrupted(learner):
         def train(self, weights, task):
-            if task.round == 3:
+            if task.round == interrupted:
                 is_stopped.wait()
             return super().train(weights, task)
 
-    def has_version_2(status):
-        return any(metric["version"] == 2 for metric in status["metrics"])
+    def is_evaluated(status):
+        return any(metric["version"] == interrupted - 1 for metric in status["metrics"])
 
     async with controller(tmp_path, study(3, rounds=3)) as addresses, asyncio.TaskGroup() as group:
         first = group.create_task(join(addresses, tmp_path, 0, SITE, Interrupted))
@@ -176,7 +177,7 @@ async def test_a_site_that_restarts_in_the_middle_of_a_round_sends_no_training_l
             group.create_task(join(addresses, tmp_path, site, SITE, learner))
         try:
             # The controller does not ask again for the evaluation that it has.
-            await until(lambda: status_of(addresses), accept=has_version_2)
+            await until(lambda: status_of(addresses), accept=is_evaluated)
             first.cancel()
         finally:
             is_stopped.set()
