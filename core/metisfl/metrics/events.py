@@ -47,11 +47,11 @@ class EventCount:
         values = np.asarray(targets)
         if not self._are_classes or values.ndim not in (1, 2):
             self._are_classes = False
-        elif values.size == len(values) and (values.dtype.kind in "iuUS" or _are_decisions(values)):
+        elif values.size == len(values) and (values.dtype.kind in "iuUS" or _are_among(values, (-1, 0, 1))):
             labels = values[values >= 0] if values.dtype.kind == "i" else values
             self._examples += labels.size
             self._classes.update(labels.ravel().tolist())
-        elif _are_decisions(values):
+        elif _are_among(values, (0, 1)):
             self._examples += len(values)
             self._classes.update(dict(enumerate(np.count_nonzero(values, axis=0).tolist())))
         else:
@@ -71,8 +71,8 @@ def count_events(batches: Iterable[ArrayLike | None]) -> float | None:
     return count.result()
 
 
-def _are_decisions(values: NDArray[Any]) -> bool:
-    return values.dtype.kind in "biuf" and bool(((values == 0) | (values == 1)).all())
+def _are_among(values: NDArray[Any], labels: tuple[int, ...]) -> bool:
+    return values.dtype.kind in "biuf" and bool(np.isin(values, labels).all())
 
 
 def _events(sums: Mapping[str, Sums], examples: int) -> Iterator[float]:

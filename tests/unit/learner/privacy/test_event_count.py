@@ -30,6 +30,10 @@ def test_either_of_two_classes_can_be_the_rare_one(dtype, shape):
     assert count_events([is_rare.astype(dtype)]) == count_events([(~is_rare).astype(dtype)]) == 3
 
 
+def test_signs_are_two_classes():
+    assert count_events([[-1.0] * 30, [-1.0, 1.0, 1.0]]) == 2
+
+
 def test_ignored_labels_are_no_events():
     assert count_events([[0] * 30 + [1] * 2 + [-100] * 12]) == 2
 
