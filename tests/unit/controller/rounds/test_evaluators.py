@@ -265,6 +265,17 @@ def test_the_version_that_reached_the_target_is_published_though_there_are_newer
     assert f.evaluator_reports(0, e_0=0.95)[-1] == "Complete: TargetMetricReached at 0"
 
 
+@pytest.mark.parametrize(("metric", "is_reached"), [("accuracy", True), ("auc", False)])
+def test_an_evaluator_that_withholds_the_compared_metric_counts_as_absent(script, metric, is_reached):
+    required = {MetricSource.EVALUATORS: {"termination.targetMetric": "accuracy"}}
+    f = script(learners=1, max_rounds=9, target=by_evaluators(), required_metrics=required)
+    started(f, "e-0", "e-1")
+    f.evaluator_reports(0, e_0=0.1, e_1=0.5)
+    a_round(f, 1)
+    f.do(m.EvaluatorReported("e-0", 1, EvaluationReport(10, {metric: 0.95})))
+    assert ("a-0 discards 1" in f.evaluator_reports(1, e_1=0.95)) == is_reached
+
+
 def test_the_end_waits_for_a_commit_under_way(script: Scripts) -> None:
     f = script(learners=1, max_rounds=9, target=by_evaluators())
     started(f, "e-0")
