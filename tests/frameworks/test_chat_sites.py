@@ -82,6 +82,7 @@ def hub(tmp_path, monkeypatch):
             (server.folder / name).write_text("raise SystemExit")
         monkeypatch.setenv("HF_ENDPOINT", f"http://127.0.0.1:{server.server_port}")
         monkeypatch.setenv("HF_HUB_OFFLINE", "0")
+        monkeypatch.delenv("HF_HUB_ETAG_TIMEOUT", raising=False)  # A value for another hub can overflow the client.
         monkeypatch.setenv("no_proxy", "127.0.0.1")
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield server
